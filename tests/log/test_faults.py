@@ -459,3 +459,18 @@ def test_no_descriptor_left_is_reported_by_name_and_passes(disk: MemoryDisk, log
         append(log, b"y" * 200)
     append(log, b"y" * 200)
     assert len(records_of(log)) == 3
+
+
+@pytest.mark.parametrize("content", ["lost", "zeroed"])
+def test_a_segment_that_is_truncated_and_closed_at_the_recovery_point_keeps_its_age(content: str) -> None:
+    disk = MemoryDisk()
+    log = open_log(disk)
+    log.become_leader(1)
+    for timestamp in (1000, 2000, 3000):
+        append(log, b"v", timestamp=timestamp)
+    log.sync()
+    log.raise_recovery_point()
+    log.truncate(2)
+    log.roll()
+    disk.crash_host(content, "kept")
+    assert open_log(disk).segments[0].newest() == (2000, 1)

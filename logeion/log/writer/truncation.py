@@ -88,6 +88,10 @@ class Truncation:
             segments.cut(found[0], end - 1)
             if walk_tail(store, segment, lambda header: None) is None:
                 segment.rebuild_indexes(config.index_interval_bytes)
+        if end == durability.recovery_point:
+            # If the log rolls here, no start checks this segment. So its indexes must be final, and on the device.
+            segment.seal()
+            segment.sync_indexes()
         # Sync the cut before anything that depends on it. Otherwise a power cut could bring the removed records back,
         # and a newer epoch file would not match them.
         try:

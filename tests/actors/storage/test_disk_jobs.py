@@ -1,0 +1,134 @@
+"""A leader whose disk job waits for the device, beside another leader of its worker."""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import threading
+from collections.abc import AsyncIterator
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce, socket_path
+from logeion.actors.messages import Hello, TrimLog, leader_socket
+from logeion.actors.messages.exit_codes import EXIT_STORAGE
+from logeion.actors.partition.actor import PartitionShell
+from logeion.actors.runtime.resident import KILLED
+from logeion.actors.runtime.system import System
+from logeion.actors.storage.shell import LogShell
+from logeion.log.disk import loop_guard
+from logeion.log.disk.files import Files
+from logeion.wire.errors import KafkaStorageError
+from tests.actors.partition.test_leader import TOPIC, append, batch
+from tests.actors.runtime.test_resident import House
+from tests.harness import type_errors
+from tests.harness.worker_parts import shared_of
+
+
+class Trimming(House):
+    """The ``slow`` leader's trim has reached a sync, which ends with ``disk_answers``."""
+
+    error: OSError | None = None
+
+    async def begin(self) -> None:
+        self.disk_answers, reached = threading.Event(), threading.Event()
+        lead = partial(PartitionShell, shared=shared_of(System(self.loop)))
+        self.slow, self.other = (self.start(str(at), lead, topic_id=TOPIC, partition=at, epoch=1) for at in (0, 1))
+        await self.until(lambda: self.slow.serves and self.other.serves)
+        paths = [socket_path(self.folder / "run", leader_socket(TOPIC, at)) for at in (0, 1)]
+        self.slow_lane, self.other_lane = [await dial(self.loop, path) for path in paths]
+        await produce(self.slow_lane)
+
+        def fdatasync(fd: int) -> None:
+            reached.set()
+            assert self.disk_answers.wait(60), "the loop waits for the disk"
+            if self.error is not None:
+                raise self.error
+
+        self.slow.system.files.fdatasync = fdatasync
+        self.trim = asyncio.ensure_future(self.slow_lane.request(TrimLog(epoch=1, offset=1), timeout_s=60))
+        await self.until(reached.is_set)
+
+
+def produce(lane: Lane) -> asyncio.Future[Any]:
+    return asyncio.ensure_future(lane.request(append(), [batch(b"v")], timeout_s=60))
+
+
+@pytest.fixture
+async def house(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Trimming]:
+    monkeypatch.setattr(LogShell, "tells_node", False)
+    introduce(Hello(actor="test", kind="gateway", node=1, pid=1))
+    (tmp_path / "run").mkdir()
+    house = Trimming(tmp_path)
+    await house.begin()
+    yield house
+    house.disk_answers.set()
+    house.slow.crash()
+    house.other.crash()
+    await house.until(lambda: len(house.ended) == 2)
+    await asyncio.gather(house.trim, return_exceptions=True)
+    house.lane_table.close()
+    house.pool.shutdown()
+
+
+@pytest.mark.anyio
+async def test_only_the_actor_of_the_job_waits_and_its_requests_keep_their_order(house: Trimming) -> None:
+    waiting = [produce(house.slow_lane) for _ in range(3)]
+    await house.until(lambda: house.slow.loop.work().waiting == 3)
+    assert (await produce(house.other_lane)).base_offset == 0
+    assert house.slow.shell.serving.log.end_offset == 1 and not house.trim.done()
+    house.disk_answers.set()
+    assert (await house.trim).low_watermark == 1
+    assert [(await answer).base_offset for answer in waiting] == [1, 2, 3]
+
+
+@pytest.mark.anyio
+async def test_a_killed_actor_keeps_its_lock_until_its_job_has_ended(house: Trimming) -> None:
+    house.slow.crash()
+    await produce(house.other_lane)
+    with pytest.raises(BlockingIOError):
+        Files().lock(f"{house.slow.spec.directory}/.lock")
+    house.disk_answers.set()
+    await house.until(lambda: house.ended == [(house.slow.spec.actor, KILLED)])
+
+
+@pytest.mark.anyio
+async def test_a_failed_job_ends_only_its_actor(house: Trimming) -> None:
+    house.error = OSError(errno.EIO, "the device has failed")
+    house.disk_answers.set()
+    await house.until(lambda: house.ended == [(house.slow.spec.actor, EXIT_STORAGE)])
+    with pytest.raises(RefusedError) as refused:
+        await house.trim
+    assert refused.value.code == KafkaStorageError.code
+    assert (await produce(house.other_lane)).base_offset == 0
+
+
+@pytest.mark.anyio
+async def test_a_job_and_an_operators_pause_do_not_end_each_other(house: Trimming) -> None:
+    loop, calls = house.slow.loop, list[str]()
+    loop.pause()
+    loop.enter(calls.append, "held")
+    loop.resume()
+    loop.pause()
+    house.disk_answers.set()
+    await house.until(lambda: not loop.suspended)
+    assert calls == []
+    loop.resume()
+    assert calls == ["held"] and (await house.trim).low_watermark == 1
+
+
+def test_a_sync_in_a_watched_thread_writes_a_line_that_fails_a_test(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    sync = partial(Files().sync_dir, str(tmp_path))
+    with ThreadPoolExecutor(1) as loop:
+        loop.submit(loop_guard.watch).result()
+        loop.submit(loop_guard.exempt, sync).result()
+        sync()
+        assert not caplog.text
+        loop.submit(sync).result()
+    assert type_errors.SIGN.search(caplog.text) and "sync_dir" in caplog.text
