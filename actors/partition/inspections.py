@@ -1,6 +1,7 @@
 """The batches that a leader cannot append at once, and the messages that wait behind these.
 
 A batch waits while its records are read, for the schema registry, or until the files of a resting log are open again.
+It also waits for a turn if it rolls the log, because all partitions of a topic reach ``segment.ms`` together.
 """
 
 from __future__ import annotations
@@ -40,12 +41,13 @@ class Inspections:
         system: System,
         accept: Callable[[Mail, Batch], object],
         refuse: Callable[[Mail, KafkaError], object],
+        write: Callable[[], object],
         run_dir: Path,
         topic: str,
     ) -> None:
         self._log = log
         self._system = system
-        self._accept, self._refuse = accept, refuse
+        self._accept, self._refuse, self._write = accept, refuse, write
         # None until the first batch has to wait.
         self._line: Line | None = None
         self._bytes = 0
@@ -60,7 +62,9 @@ class Inspections:
             self._wake()
         # The writer refuses a batch that has failed its check.
         needed = isinstance(header, BatchHeader) and (
-            log.config.subject_strategies or needs_inspection(header, log.config, self._system.now_ms())
+            log.config.subject_strategies
+            or needs_inspection(header, log.config, self._system.now_ms())
+            or (not log.resting and log.rolls_by_age(header))
         )
         if not needed and (self._line is None or not self._line.jobs):
             self._accept(mail, batch)
@@ -84,7 +88,7 @@ class Inspections:
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
-        self._accept = self._refuse = ignore
+        self._accept = self._refuse = self._write = ignore
 
     def close(self) -> None:
         """Give up the waiting batches. Their buffers do not return to the pool, because a thread may read one."""
@@ -135,3 +139,5 @@ class Inspections:
             self._refuse(mail, batch.inspected)  # so that no later batch of its producer passes it
         else:
             self._accept(mail, batch)
+            if isinstance(batch.header, BatchHeader) and self._log.rolls_by_age(batch.header):
+                self._write()  # now, so that the roll counts for this turn

@@ -135,7 +135,7 @@ class LeaderService:
         self._mail: list[Mail] = []
         # None until the first batch is posted.
         self._plan_drain: Callable[[], object] | None = None
-        self._inspections = Inspections(log, system, self._accept, self._turn_away, path.parent, topic)
+        self._inspections = Inspections(log, system, self._accept, self._turn_away, self._drain, path.parent, topic)
         self._system = system
         self._key = hello.topic_id or "", hello.partition or 0
         # None until the first request about offsets.

@@ -38,6 +38,9 @@ CLEAN_AGAIN_S = 1.0
 # or as many as wait.
 WRITTEN_ALONG = 16
 
+# A log that has rolled has about so many files to sync. So a turn takes fewer such logs, and may last longer.
+ROLLED_FILES, ROLLED_LOGS, ROLLED_LATE_S = 8, 64, 2.0
+
 
 class Waiting(Protocol):
     """A log that waits for a sync."""
@@ -106,7 +109,9 @@ class SharedSyncs:
         self._unhurried: SyncOrder[Job] = SyncOrder(1, LATE_S)
         # The syncs that let a journal go. They must end in time, so they do not wait for the unhurried ones.
         self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S)
-        self._orders = (self._urgent, self._renewals, self._unhurried)
+        # A thousand logs may roll at once. The other logs do not queue behind them.
+        self._rolled: SyncOrder[Job] = SyncOrder(TURNS, ROLLED_LATE_S, ROLLED_LOGS)
+        self._orders = (self._urgent, self._rolled, self._renewals, self._unhurried)
         self._futures: dict[Turn[Job], list[Future[float]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
@@ -117,15 +122,15 @@ class SharedSyncs:
 
     def may_sync_in_loop(self) -> bool:
         """Whether the event loop may wait for a short sync itself: no other actor needs the loop or the disk."""
-        return self._urgent.idle and self._pace.is_quick() and not self._pace.others_busy()
+        return self._urgent.idle and self._rolled.idle and self._pace.is_quick() and not self._pace.others_busy()
 
     def sync_in_loop(self, job: Job) -> None:
         """Hold up the loop for this prepared job, and take note of a slow disk."""
         self._pace.timed(job.run)
 
-    def add(self, job: Job) -> None:
+    def add(self, job: Job, *, rolled: bool = False) -> None:
         """Sync this log with all others that wait. A log has one job at a time."""
-        (self._urgent if job.urgent else self._unhurried).waiting.append(job)
+        (self._unhurried if not job.urgent else self._rolled if rolled else self._urgent).waiting.append(job)
         self._plan()
 
     def add_renewal(self, job: Job) -> None:
@@ -165,6 +170,7 @@ class SharedSyncs:
             if turn is not None:
                 self._start(turns, turn)
         self._alarm.set(self._urgent.deadline)
+        self._alarm.set(self._rolled.deadline)
         self._alarm.set(self._renewals.deadline)
 
     def _start(self, turns: SyncOrder[Job], turn: Turn[Job]) -> None:
@@ -179,10 +185,13 @@ class SharedSyncs:
             return
         turn.left.extend(jobs)
         if self._threads is None:
-            self._threads = self._system.threads(2 * TURNS * SIDE_BY_SIDE + 1, "sync")
+            self._threads = self._system.threads(3 * TURNS * SIDE_BY_SIDE + 1, "sync")
         handles = [job.handle for job in jobs if job.handle is not None]
         alone = turns is not self._unhurried and len(turns.under_way) == 1
-        if alone and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(len(jobs)):
+        if turns is self._urgent and len(jobs) <= len(self._rolled.waiting):
+            alone = False  # a syncfs would wait for the files of all logs that have rolled
+        files = len(jobs) * (ROLLED_FILES if turns is self._rolled else 1)
+        if alone and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(files):
             self.journal.written.clear()
             works = [partial(self._sync_all, turn, handles[0].directory)]
         elif len(jobs) == 1 or turns is self._unhurried:

@@ -34,11 +34,12 @@ class SyncOrder(Generic[T]):
     """The turns ``under_way``, oldest first, at most one for each of the ``threads``. A turn that lasts ``late_s`` is
     too long."""
 
-    def __init__(self, threads: int, late_s: float) -> None:
+    def __init__(self, threads: int, late_s: float, most: int = TURN_LOGS) -> None:
         self.under_way: list[Turn[T]] = []
         self.waiting: list[T] = []
         self._threads = threads
         self._late_s = late_s
+        self._most = most
 
     @property
     def idle(self) -> bool:
@@ -64,10 +65,10 @@ class SyncOrder(Generic[T]):
             for late in self.under_way:
                 while (waiter := late.take()) is not None:
                     together.append(waiter)
-        together += self.waiting[:TURN_LOGS]
+        together += self.waiting[: self._most]
         if not together:
             return None
-        del self.waiting[:TURN_LOGS]
+        del self.waiting[: self._most]
         turn = Turn(together, now)
         self.under_way.append(turn)
         return turn

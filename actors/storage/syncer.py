@@ -135,7 +135,7 @@ class LogSyncer(Member):
             self._add_entry()
         elif batches > INLINE_BATCHES or size > self._inline_bytes or self._renewal_runs:
             self._add(urgent=True)
-        elif self._syncs.may_sync_in_loop():
+        elif self._syncs.may_sync_in_loop() and not self._log.brings_point:
             self._sync_here()
         else:
             self._add(urgent=True)
@@ -160,7 +160,7 @@ class LogSyncer(Member):
         self._forget()
         self._waits = Job(self, urgent=urgent)
         if not self._renewal_runs:
-            self._syncs.add(self._waits)
+            self._syncs.add(self._waits, rolled=bool(self._log.unsynced))
 
     def _add_entry(self) -> None:
         self._forget()

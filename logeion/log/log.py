@@ -339,6 +339,13 @@ class Log:
             self.delete_before(start)
         return self.end_offset
 
+    def rolls_by_age(self, header: BatchHeader) -> bool:
+        """Whether this batch, with the timestamp that it has now, would begin a new segment because of its time."""
+        try:
+            return self._appender.is_too_old_for(header, self.config)
+        except StorageError:
+            return False  # the append meets the error again
+
     def roll(self) -> None:
         """Close the active segment and begin a new one at the log's end; does nothing if the active segment is empty.
 
@@ -369,6 +376,11 @@ class Log:
             return False
         return bool(self.unsynced)
 
+    @property
+    def brings_point(self) -> bool:
+        """Whether the next sync also covers a new recovery point, and so has several files."""
+        return bool(self.unsynced) or self.durability.point_is_due
+
     def sync_handle(self, *, everything: bool | None = None) -> SyncHandle | None:
         """The sync that is due, to be run here or in a worker thread; None when there is nothing to sync.
 
@@ -395,7 +407,7 @@ class Log:
                 handle.add(self.active, names.SEGMENT_FILES[:1])
             if store.id_dirty:
                 handle.add_file(store.path(names.METADATA))
-            if self.unsynced or self.durability.point_is_due:
+            if self.brings_point:
                 self._add_recovery_point(handle)
         except StorageError:
             handle.discard()

@@ -301,10 +301,13 @@ class Appender:
             return True
         if (segment.index_count + len(run.placed) + 1) * _INDEX_ENTRY_BYTES > config.segment_index_bytes:
             return True
-        if segment.size:
-            began = segment.first_timestamp()
-            return began >= 0 and header.max_timestamp - began > self._longest_ms(config)
-        return False
+        return self.is_too_old_for(header, config)
+
+    def is_too_old_for(self, header: BatchHeader, config: LogConfig) -> bool:
+        """Whether the active segment is too old to take this batch. Raises ``StorageError``."""
+        segment = self._segments.active
+        began = segment.first_timestamp() if segment.size else -1
+        return began >= 0 and header.max_timestamp - began > self._longest_ms(config)
 
     def _longest_ms(self, config: LogConfig) -> int:
         """How long the active segment may grow: ``segment.ms``, or a compacted topic's ``max.compaction.lag.ms``.

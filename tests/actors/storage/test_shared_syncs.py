@@ -408,3 +408,26 @@ def test_a_sync_that_fails_in_the_loop_ends_its_own_log_alone(world, monkeypatch
     for replica in served:
         replica.produce(b"v")
     assert [(replica.ends, len(replica.errors)) for replica in served] == [([2], 0), ([], 1), ([2], 0)]
+
+
+def test_logs_that_have_rolled_share_a_sync_for_which_no_other_log_waits() -> None:
+    world = SyncWorld()
+    *rolled, other = world.serve(4)
+    for served in rolled:
+        served.produce()
+    world.go_on()
+    world.busy, since = False, world.disk.steps
+    for served in rolled:
+        served.log.roll()
+        served.produce()
+    world.system.loop.run()
+    slow = world.system.pool.given.popleft()
+    assert world.synced(since) == []
+    other.produce()
+    world.go_on()
+    assert other.ends == [1] and rolled[0].ends == [1]
+    since = world.disk.steps
+    world.system.pool.given.append(slow)
+    world.go_on()
+    assert world.synced(since) == [f"sync_all {rolled[0].directory}"]
+    assert [(served.ends[-1], served.log.durability.recovery_point) for served in rolled] == [(2, 2)] * 3
