@@ -41,7 +41,7 @@ class DiskQueue:
         """Take the free thread. ``done`` is called in the loop of the process, also if the actor has ended."""
         future = self._threads().submit(work)
         self._running[future] = urgent, done
-        future.add_done_callback(partial(self._loop.call_soon_threadsafe, self._ended))
+        future.add_done_callback(lambda ended: self._loop.call_soon_threadsafe(self._ended, ended))
 
     def _ended(self, future: Future[Any]) -> None:
         _, done = self._running.pop(future)

@@ -57,14 +57,14 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
     A truncation, a reset or retention between two steps ends the compaction early. Raises ``StorageError``.
     """
     log.lock.check_usable()
-    if not log.config.compact or log.tier.is_on:
+    if not _is_compacted(log):
         return
     close_overdue(log, now_ms)
     if log.durability.stored_end > log.durability.recovery_point:
         yield Syncs()
         log.raise_recovery_point()
         yield None
-        if not log.config.compact or log.tier.is_on:
+        if not _is_compacted(log):
             return
     candidates = _cleanable(log, now_ms, log.durability.recovery_point)
     if not _worthwhile(log, candidates, now_ms):
@@ -80,6 +80,10 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
             yield need
             if log.generation != generation or log.start_offset != start or first not in log.segments or log.tier.is_on:
                 return
+
+
+def _is_compacted(log: Log) -> bool:
+    return log.config.compact and not log.tier.is_on
 
 
 def _rounds(log: Log, begin: int, end: int, now_ms: int) -> Steps[None]:
