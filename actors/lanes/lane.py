@@ -21,7 +21,7 @@ from logeion.host import same_user, short_name
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import InvalidRequestError
 
-from ..messages import AnyMessage, Hello, Message, Refused
+from ..messages import AnyMessage, Hello, Message, Ping, Pong, Refused
 from .acceptor import Acceptor
 from .calls import Asker, Call, Calls, OnReply, OnSent
 from .errors import LaneBusy, LaneClosed, LaneError, LaneTimeout, RefusedError
@@ -123,6 +123,7 @@ class Lane(Asker):
         "_multiplexer",
         "_number",
         "_scope",
+        "_told_closed",
         "on_closed",
         "on_message",
         "peer",
@@ -147,6 +148,7 @@ class Lane(Asker):
         self._multiplexer: Multiplexer | None = multiplexer
         self._number = number
         self._calls: Calls | None = None
+        self._told_closed = False
         self._home = home
         if home is not None:
             home.add(self)
@@ -285,12 +287,22 @@ class Lane(Asker):
         if taps.on and not taps.heard(self, number, message, frame, released):
             return
         if number >= 0:
-            self._scope.call4(self.on_message, self, number, message, frame)
+            if not self._scope.is_held():
+                self._scope.call4(self.on_message, self, number, message, frame)
+            elif isinstance(message, Ping) and self._scope.waits_for_disk():
+                self.reply(number, Pong())
+            else:
+                run_as(self.loop, self._deliver_held, number, message, frame)
         elif self._calls is not None:
             if (enter := self._enter) is None:
                 self._calls.answered(-number, message)
             else:
                 enter(self._calls.answered, -number, message)
+
+    def _deliver_held(self, number: int, message: AnyMessage, frame: Frame) -> None:
+        """The callbacks that were held before this one may have set ``on_message``, or closed the lane."""
+        if not self._told_closed:
+            self.on_message(self, number, message, frame)
 
     def ended(self, reason: str) -> None:
         """The peer has closed the lane, or the connection has ended."""
@@ -307,6 +319,7 @@ class Lane(Asker):
             self.on_message, self.on_closed = refuse, None
 
     def _tell_all(self, reason: str) -> None:
+        self._told_closed = True
         calls, self._calls = self._calls, None
         if calls is not None:
             calls.fail(reason)

@@ -15,6 +15,14 @@ class Scope:
 
     __slots__ = ()
 
+    def is_held(self) -> bool:
+        """Whether calls have to wait, because the actor is paused or suspended."""
+        return False
+
+    def waits_for_disk(self) -> bool:
+        """Whether the actor is suspended for a disk job, and so must not be killed as hung."""
+        return False
+
     def call0(self, callback: Callable[[], object]) -> None:
         callback()
 

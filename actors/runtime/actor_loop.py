@@ -20,7 +20,7 @@ from ..messages import Hello, Work
 from .actor_exit import ActorExit
 from .actor_scope import ActorScope, frames_in
 
-# Timers that have gone off or were cancelled are forgotten once so many have gathered.
+# Cancelled timers are forgotten once so many have gathered.
 TIMERS_MIN = 64
 
 
@@ -46,7 +46,9 @@ class ActorLoop(asyncio.AbstractEventLoop):
         # Whether the actor waits for ``resume``, and whether it waits for a disk job.
         self.paused: bool = False
         self.suspended: bool = False
-        self._timers: set[TimerHandle] = set()
+        # By number: a timer among its own arguments would be a cycle for the garbage collector.
+        self._timers: dict[int, TimerHandle] = {}
+        self._timers_made = 0
         self._prune_at = TIMERS_MIN
         self._tasks: dict[asyncio.Task[Any], Coroutine[Any, Any, Any]] = {}
         self._readers: dict[int, tuple[Callable[..., object], tuple[Any, ...]]] = {}
@@ -61,7 +63,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         if self.ended:
             return
         self.scope.ended, self.scope.held, self.paused = True, None, False
-        for timer in self._timers:
+        for timer in self._timers.values():
             timer.cancel()
         for descriptor in self._readers:
             self.process.remove_reader(descriptor)
@@ -94,14 +96,14 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self.paused = False
         self._release()
 
-    def suspend(self) -> None:
+    def suspend(self, job_is_alive: Callable[[], bool]) -> None:
         """See ``System.suspend``. It is independent of an operator's ``pause``."""
-        self.suspended = True
+        self.suspended, self.scope.job_is_alive = True, job_is_alive
         self._hold()
 
     def end_suspension(self, first: Callable[[], object]) -> None:
         """See ``System.resume``."""
-        self.suspended = False
+        self.suspended, self.scope.job_is_alive = False, None
         if self.scope.held is not None:
             self.scope.held.appendleft((first, ()))
         self._release()
@@ -158,14 +160,21 @@ class ActorLoop(asyncio.AbstractEventLoop):
         return self.call_at(self.time() + delay, callback, *arguments, context=context)
 
     def call_at(self, when: float, callback: Any, *arguments: Any, context: Any = None) -> TimerHandle:  # type: ignore[override]
-        timer = self.process.call_at(when, self.enter, callback, *arguments, context=context)
+        number = self._timers_made = self._timers_made + 1
         timers = self._timers
-        timers.add(timer)
+        timer = timers[number] = self.process.call_at(
+            when, self.enter, self._ring, number, callback, *arguments, context=context
+        )
         if len(timers) >= self._prune_at:
-            now = self.time()
-            self._timers = timers = {timer for timer in timers if not timer.cancelled() and timer.when() >= now}
+            self._timers = timers = {key: kept for key, kept in timers.items() if not kept.cancelled()}
             self._prune_at = max(TIMERS_MIN, 2 * len(timers))
         return timer
+
+    def _ring(self, number: int, callback: Callable[..., object], *arguments: Any) -> None:
+        """If this call was held, an earlier callback may have cancelled the timer since."""
+        timer = self._timers.pop(number, None)
+        if timer is not None and not timer.cancelled():
+            callback(*arguments)
 
     def create_future(self) -> asyncio.Future[Any]:
         return asyncio.Future(loop=self)

@@ -20,7 +20,7 @@ from .actor_exit import ActorExit
 class ActorScope(Scope):
     """``on_exit`` gets the status if the actor ends itself, and ``on_error`` an uncaught exception."""
 
-    __slots__ = ("_loop", "_on_error", "_on_exit", "ended", "held", "worked_before_s", "worked_s")
+    __slots__ = ("_loop", "_on_error", "_on_exit", "ended", "held", "job_is_alive", "worked_before_s", "worked_s")
 
     def __init__(
         self, loop: AbstractEventLoop, on_exit: Callable[[int], object], on_error: Callable[[BaseException], object]
@@ -31,6 +31,8 @@ class ActorScope(Scope):
         self.worked_before_s: float = 0.0
         # The callbacks that wait while the actor is paused; None if the actor is not paused.
         self.held: deque[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
+        # Set while the actor is suspended.
+        self.job_is_alive: Callable[[], bool] | None = None
         self._loop: AbstractEventLoop | None = loop
         self._on_exit = on_exit
         self._on_error = on_error
@@ -53,6 +55,12 @@ class ActorScope(Scope):
             self._caught(error)
         finally:
             self._leave(before, began)
+
+    def is_held(self) -> bool:
+        return self.held is not None
+
+    def waits_for_disk(self) -> bool:
+        return self.job_is_alive is not None and self.job_is_alive()
 
     def call0(self, callback: Callable[[], object]) -> None:
         if self.ended or self.held is not None:
@@ -110,6 +118,7 @@ class ActorScope(Scope):
     def detach(self) -> None:
         """Drop the references to the ended actor."""
         self._loop = None
+        self.job_is_alive = None
         self._on_exit = self._on_error = ignore
 
 

@@ -12,6 +12,7 @@ import logging
 import os
 from collections.abc import Callable
 from concurrent.futures import Executor, ThreadPoolExecutor
+from functools import partial
 from typing import NoReturn
 
 from ..lanes.lane_table import LaneTable
@@ -31,7 +32,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The status of a resident that was ended by order, as of a process that was killed.
 KILLED = -9
-# How long the threads of an actor that has ended may take to return, unless the process waits for a disk.
+# How long a disk job, or a thread of an actor that has ended, may take, unless the process waits for a disk.
 HUNG_S = 30.0
 
 
@@ -53,8 +54,11 @@ class ResidentSystem(System):
         return share
 
     def suspend(self) -> bool:
-        self._actor_loop.suspend()
+        self._actor_loop.suspend(partial(self._job_is_alive, self.loop.time()))
         return True
+
+    def _job_is_alive(self, began: float) -> bool:
+        return self.loop.time() < began + HUNG_S or DISK in self.activity(os.getpid())[0]
 
     def resume(self, first: Callable[[], object]) -> None:
         self._actor_loop.end_suspension(first)
