@@ -16,7 +16,7 @@ from logeion.log.steps import T
 from logeion.wire.errors import StorageError
 
 from ..runtime.system import System
-from .syncer import LogSyncer
+from .syncer import OVERDUE_S, LogSyncer
 
 
 def _always() -> bool:
@@ -45,12 +45,18 @@ class DiskJobs:
         self._syncer = syncer
         self._waiting: dict[str, _Job] = {}
         self._closed = False
+        self._began = 0.0
         self._drained: Callable[[], object] | None = None
 
     @property
     def busy(self) -> bool:
         """Whether a job runs or waits."""
         return self.running or bool(self._waiting)
+
+    @property
+    def overdue(self) -> bool:
+        """Whether a job seems to hang."""
+        return self.running and self._system.loop.time() >= self._began + OVERDUE_S
 
     @property
     def crowded(self) -> bool:
@@ -107,7 +113,7 @@ class DiskJobs:
         if not self._system.suspend():
             job.then(job.work)
             return
-        self.running = True
+        self.running, self._began = True, self._system.loop.time()
         self._syncer.suspend()
         self._system.pacer.disk.start(job.work, partial(self._ended, job), urgent=job.urgent)
 

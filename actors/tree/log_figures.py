@@ -56,7 +56,8 @@ def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
         spec = shell.spec
         if not number and Room(resident.system, spec.data_dir).measure().is_short:
             return
-        if not resident.loop.work().paused and not (shell.serving and shell.serving.syncer.overdue):
+        hangs = shell.serving is not None and (shell.serving.syncer.overdue or shell.serving.upkeep.jobs.overdue)
+        if not hangs and not resident.loop.work().paused:
             yield spec.topic_id, spec.partition
 
 

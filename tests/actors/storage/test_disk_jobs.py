@@ -14,12 +14,14 @@ from typing import Any
 import pytest
 
 from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce, socket_path
-from logeion.actors.messages import Hello, TrimLog, leader_socket
+from logeion.actors.messages import DescribeLogs, Hello, TrimLog, leader_socket
 from logeion.actors.messages.exit_codes import EXIT_STORAGE
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.resident import KILLED
 from logeion.actors.runtime.system import System
+from logeion.actors.storage import disk_jobs
 from logeion.actors.storage.shell import LogShell
+from logeion.actors.tree.log_figures import described
 from logeion.log.disk import loop_guard
 from logeion.log.disk.files import Files
 from logeion.wire.errors import KafkaStorageError
@@ -84,6 +86,14 @@ async def test_only_the_actor_of_the_job_waits_and_its_requests_keep_their_order
     house.disk_answers.set()
     assert (await house.trim).low_watermark == 1
     assert [(await answer).base_offset for answer in waiting] == [1, 2, 3]
+
+
+@pytest.mark.anyio
+async def test_health_sees_a_job_that_hangs(house: Trimming, monkeypatch: pytest.MonkeyPatch) -> None:
+    for limit_s, partitions in (600, [0, 1]), (0, [1]):
+        monkeypatch.setattr(disk_jobs, "OVERDUE_S", limit_s)
+        able = described([house.slow, house.other], DescribeLogs(clients=True)).able
+        assert able == [(TOPIC, partition) for partition in partitions]
 
 
 @pytest.mark.anyio
