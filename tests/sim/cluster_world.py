@@ -492,6 +492,18 @@ def run_chunk(bounds: tuple[int, int, int], worlds: type[ClusterWorld] = Cluster
     return report
 
 
+def run_until_reached(worlds: type[ClusterWorld], least: int, events: set[str]) -> Report:
+    """Run ``least`` seeds in another process, and more until all these events and faults have come, or a seed fails.
+
+    As for ``worlds_with``, no fixed range of seeds is sure to have a rare event.
+    """
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        total = pool.apply(run_chunk, ((0, least, 1), worlds))
+        while events - {*total.gateways, *total.faults} and not total.failed and total.seeds < 4 * least:
+            add(total, pool.apply(run_chunk, ((total.seeds, total.seeds + 5, 1), worlds)))
+    return total
+
+
 def chunks(start: int, seeds: int, step: int = 1) -> list[tuple[int, int, int]]:
     end = start + seeds * step
     return [(at, min(at + CHUNK * step, end), step) for at in range(start, end, CHUNK * step)]

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import multiprocessing
-
 import pytest
 
-from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.cluster_world import run_until_reached, tell
 from tests.sim.mirror_world import MirrorWorld
 
 SEEDS = 70
@@ -25,8 +23,7 @@ REACHED = {
 
 @pytest.mark.second_tier
 def test_no_seed_breaks_a_rule_of_mirrors() -> None:
-    with multiprocessing.get_context("fork").Pool(1) as pool:
-        report = pool.apply(run_chunk, ((0, SEEDS, 1), MirrorWorld))
+    report = run_until_reached(MirrorWorld, SEEDS, REACHED | FAULTS)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
     assert report.gateways["copied"] > 5 * SEEDS

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import multiprocessing
-
 import pytest
 
-from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.cluster_world import run_until_reached, tell
 from tests.sim.queue_world import QueueWorld
 
 SEEDS = 120
@@ -24,8 +22,7 @@ REACHED = {
 @pytest.mark.second_tier
 @pytest.mark.timeout(300)
 def test_no_seed_breaks_a_rule_of_queues() -> None:
-    with multiprocessing.get_context("fork").Pool(1) as pool:
-        report = pool.apply(run_chunk, ((0, SEEDS, 1), QueueWorld))
+    report = run_until_reached(QueueWorld, SEEDS, REACHED | FAULTS)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
     assert report.gateways["finished"] > 5 * SEEDS

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-import multiprocessing
-
 import pytest
 
 from logeion.actors.runtime.confirmation import Confirmation
 from tests.sim import test_scenarios_tiering as scenarios
-from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.cluster_world import run_until_reached, tell
 from tests.sim.tiering_world import TieringWorld
 from tests.sim.world.bucket import WRITE_FAULTS
 from tests.sim.world.engine import Violated
@@ -32,8 +30,7 @@ REACHED = {
 
 @pytest.mark.second_tier
 def test_no_seed_breaks_a_rule_of_tiered_storage() -> None:
-    with multiprocessing.get_context("fork").Pool(1) as pool:
-        report = pool.apply(run_chunk, ((0, SEEDS, 1), TieringWorld))
+    report = run_until_reached(TieringWorld, SEEDS, REACHED | FAULTS)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
     assert report.gateways["chunk recorded"] > 5 * SEEDS
