@@ -16,6 +16,7 @@ from logeion.wire.errors import UnknownTopicOrPartitionError
 
 from .. import clock
 from ..admin.admin import Admin
+from ..admin.queues import Backlog
 from ..consumer.consumer import list_offsets
 from ..errors import refusal
 from ..net.cluster import Cluster
@@ -86,8 +87,9 @@ class Ending:
         backlogs = await Admin(self._cluster).queue_backlog(self._group) if ends else {}
         self._check_at = clock.now() + CHECK_S
         for tp, end in ends.items():
-            backlog = backlogs.get(tp)
-            drained = backlog is not None and (backlog.waiting == 0 or (backlog.start_offset or 0) >= end)
+            backlog = backlogs.get(tp, Backlog(None, None))
+            # Apache Kafka does not count waiting jobs, and its stored start can stay before finished ones.
+            drained = 0 in (backlog.waiting, backlog.lag) or (backlog.start_offset or 0) >= end
             if end and not drained and tp not in self._passed:
                 return
         if delayed := sum(backlog.delayed or 0 for tp, backlog in backlogs.items() if tp in ends):
