@@ -81,7 +81,8 @@ class Publishing:
             await self._count_rest(feed)
             raise
         except asyncio.CancelledError:
-            with suppress(TimeoutError):
+            # Before Python 3.11.3, a timeout in a cancelled task raises CancelledError.
+            with suppress(TimeoutError, asyncio.CancelledError):
                 async with asyncio.timeout(LAST_ANSWERS_S):
                     await producer.flush()
             self.outcome.give_up()
