@@ -424,6 +424,8 @@ class Log:
 
     def raise_recovery_point(self) -> None:
         """Raise the recovery point over all that is synced, here and now. Raises ``StorageError``."""
+        if self.unsynced:
+            return  # a closed segment's indexes may not be on the device yet, and their sync brings a point
         if self.durability.stored_end > self.durability.recovery_point:
             self.durability.write_recovery_point(self.durability.stored_end)
 

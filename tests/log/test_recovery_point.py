@@ -110,10 +110,13 @@ def test_a_power_cut_brings_back_no_index_entry_of_truncated_records(offset: int
 
 
 @pytest.mark.parametrize("crash", HOST_CRASHES)
-def test_a_roll_at_the_recovery_point_leaves_complete_indexes(crash: tuple[str, str]) -> None:
+@pytest.mark.parametrize("rolls_first", [False, True])
+def test_a_roll_at_the_recovery_point_leaves_complete_indexes(rolls_first: bool, crash: tuple[str, str]) -> None:
     log = leader(disk := MemoryDisk())
     append(log, b"a")
     log.sync()
+    if rolls_first:
+        log.roll()
     log.raise_recovery_point()
     log.roll()
     disk.crash_host(*crash)
