@@ -1,4 +1,4 @@
-"""Turns the settings that a test gives, by Logeion's names or Kafka's, into those of a node. Pure."""
+"""Turns the settings that a test gives, by Logeion's names or Kafka's, into those of a node."""
 
 from __future__ import annotations
 
