@@ -102,12 +102,13 @@ def without_data(evaluate: Evaluate, wanted: list[str], within_s: float = 40.0) 
 
 
 def use(cluster: Cluster, evaluate: Evaluate) -> None:
-    """Produce, fetch and commit, and kill a leader while Prometheus looks."""
+    """Produce, fetch and commit, and sync a record and kill a leader while Prometheus looks."""
     topic = cluster.topic()
     cluster.produce(topic, "one")
     cluster.records(topic)
     commit(cluster.bootstrap, [("watched", topic, 0)])
     assert not without_data(evaluate, [f"sum(up) == {len(cluster.nodes) + 1}"])
+    cluster.produce(cluster.topic(configs={"logeion.flush": "ack"}), "synced")
     cluster.kill(cluster.actor(f"partition/{topic}-0"))
 
 
