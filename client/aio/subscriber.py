@@ -114,6 +114,7 @@ class Subscriber(Generic[K, V]):
         # The positions whose records the program is working on.
         self._in_use: set[Position] = set()
         self._ends: Ends = {}  # as of the last batch or ``finish``; each batch gets a copy for its ``commit``
+        self._ends_drops = 0  # the consumer's ``drops`` when ``_ends`` was last made anew
         self._tracks = self._group is not None  # whether finished records can be committed
         self._skips = any(topic.policy != "raise" for topic in topics)  # then batches need their progress, too
         # Records of plain bytes topics are made without ``Topic.read``, which a subclass of Topic may override.
@@ -256,6 +257,9 @@ class Subscriber(Generic[K, V]):
         except BaseException:
             self._put_back(gathered)
             raise
+        if self._ends_drops != self._consumer.drops:  # an end from before a seek or a reset could cover later batches
+            self._ends_drops = self._consumer.drops
+            self._ends = {at.tp: max(at.progress.handed, at.progress.finished) for at in self._consumer.positions}
         return Batch(self._hand_out(gathered), self, self._ends.copy())
 
     def ready_batch(self, max_records: int) -> list[Record[K, V]]:

@@ -156,6 +156,17 @@ async def test_a_seek_is_committed_with_the_last_batch_before_it():
 
 
 @in_loop
+async def test_a_batch_does_not_commit_what_a_later_one_reads_again_after_a_seek():
+    async with reader(cluster := cluster_of("0 1 2", "3"), NUMBERS, **MANUAL) as numbers:
+        assert values(await numbers.batch(3)) == [0, 1, 2]
+        await numbers.seek(A0, 0)
+        batches = [await numbers.batch(1) for _ in range(3)]
+        assert list(map(values, batches)) == [[3], [0], [1]]
+        await batches[0].commit()
+    assert cluster.committed == {A0: 0, A1: 1}
+
+
+@in_loop
 async def test_an_earlier_batch_commits_where_latest_was():
     async with reader(cluster := cluster_of("0", "0"), auto_offset_reset="latest", **MANUAL) as records:
         await until(lambda: records.assignment)
