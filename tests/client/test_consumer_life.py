@@ -340,6 +340,15 @@ def test_commit_async_does_not_wait_and_keeps_its_order(node, client, name, faul
     assert committed(client, name) == 2, "close waits"
 
 
+def test_assign_starts_at_the_offset_of_an_earlier_commit_async(node, name, faults):
+    tp = TopicPartition(name, 0)
+    with KafkaConsumer(bootstrap_servers=node.bootstrap, group_id=name) as consumer:
+        faults.error("OffsetCommit", "COORDINATOR_LOAD_IN_PROGRESS").times(3)
+        consumer.commit_async({tp: 2})
+        consumer.assign([tp])
+        assert consumer.position(tp) == 2
+
+
 def test_the_callback_of_a_failed_commit_async_may_commit_again(node, client, name, faults, monkeypatch, caplog):
     errors = []
 
@@ -376,13 +385,14 @@ def test_a_rebalance_and_a_close_wait_for_commit_async_in_on_revoked(node, clien
 # Pauses and seeks
 
 
-def test_kafka_pythons_pause_and_resume_of_no_partitions_do_nothing(node, name):
+def test_kafka_pythons_pause_and_resume_of_no_partitions_do_nothing(node, name, caplog):
     with Compat(node, name, "eager") as reader:
         reader.take(1)
         reader.consumer.pause(tp := TopicPartition(name, 0))
-        for call in (reader.consumer.pause, reader.consumer.resume):
+        for call in (reader.consumer.pause, reader.consumer.resume, reader.consumer.resume):
             call()
             assert reader.consumer.paused() == {tp}
+    assert caplog.text.count("resume(*consumer.paused())") == 1
 
 
 @each_face

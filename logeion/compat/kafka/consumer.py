@@ -146,6 +146,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._last_async: asyncio.Task[None] | None = None
         self._callbacks: deque[tuple[asyncio.Task[None], Callable[[Any, Any], object], Any]] = deque()
         self._calling_back = threading.Lock()
+        self._has_warned_of_resume = False
         self._closing = Closing("KafkaConsumer")
         self._spans = HandedSpans(self._group)
         self._gone = False
@@ -224,6 +225,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """The offset where each partition starts, and the known leader epochs of the records before it."""
         committed = {}
         if self._group is not None:
+            await self._async_commits()
             committed = await GroupOffsets(self._cluster).committed(self._group, wanted, stable=True)
         known, epochs = ({}, {}) if self._core is None else self._core.stand()
         found = {}
@@ -424,6 +426,9 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         """Returns records of these paused partitions again. Without partitions it does nothing."""
         if partitions:
             self._run(self._subscriber().resume(*(TopicPartition(*tp) for tp in partitions)))
+        elif not self._has_warned_of_resume and self.paused():  # earlier releases resumed them all
+            self._has_warned_of_resume = True
+            log.warning("resume() without partitions does nothing. To resume all, call resume(*consumer.paused())")
 
     def paused(self) -> set[TopicPartition]:
         """The partitions that are paused."""
