@@ -104,8 +104,12 @@ class Publisher:
             if event.retry_ms is not None or now > event.deadline_ms or event.topic in unavailable:
                 self._troubles[event.topic] = Trouble()
         batch = [event for event in events if event.topic not in self._troubles]
-        if batch and self._publish(batch, topics, now) is not None:
-            self._troubles.update({event.topic: Trouble() for event in batch})
+        is_published = False
+        try:
+            is_published = not batch or self._publish(batch, topics, now) is None
+        finally:
+            if not is_published:  # also after an exception, such as a timeout: the same batch could fail for ever
+                self._troubles.update({event.topic: Trouble() for event in batch})
         return True
 
     def _publish_apart(self, topic: str, trouble: Trouble) -> bool:

@@ -85,6 +85,21 @@ def test_refused_events_are_not_all_tried_before_another_topic(db, background, t
     assert {topic} in tried[:3]
 
 
+def test_a_topic_whose_batches_fail_without_a_refusal_stops_no_other(db, background, topic, logeion_topic, monkeypatch):
+    failing, original = logeion_topic(), publisher.Publisher._send
+
+    def send(self, event, content, *arguments):
+        if content[0] == b"bad":
+            raise logeion.errors.UnknownServerError("the broker cannot store it")
+        original(self, event, content, *arguments)
+
+    monkeypatch.setattr(publisher.Publisher, "_send", send)
+    save(db, failing, "good:1", "bad:1")
+    save(db, topic, "a:1")
+    background(run_relay, db)
+    until(lambda: (left(db, topic), left(db, failing)) == (0, 1), 50)
+
+
 @on_all
 def test_old_and_damaged_rows_hold_back_only_their_keys(db, topic, logeion_broker, logeion_client):
     save(db, topic, "damaged:1")
