@@ -21,7 +21,7 @@ from ..blocking.consumer import Consumer
 from ..errors import ArgumentError, ClientError
 from ..positions import TopicPartition
 from ..settings import ConsumerSettings
-from ..topics import Record, Topic
+from ..topics import DecodeError, Record, Topic
 from .applied import Applied
 from .failures import is_conflict, is_temporary
 from .outbox import HEADER
@@ -167,8 +167,10 @@ class Member:
                 raise StoredOffsetError(
                     f"group {self._group!r} cannot go on from its stored offset: {error}", hint
                 ) from error
-        except LogeionError:
+        except LogeionError as error:
             if not records:  # else they are applied first, and the error comes again
+                if isinstance(error, DecodeError):
+                    error.add_note(self._how_to_skip(*error.where, error.raw.offset))
                 raise
         return records
 
@@ -292,7 +294,7 @@ class Member:
         if is_temporary(error):
             self._pace.failed(clock.now(), is_conflict=is_conflict(error))
             if bad == 0:
-                error.add_note(self._how_to_skip(records[0]))
+                error.add_note(self._how_to_skip(records[0].topic, records[0].partition, records[0].offset))
             return
         if len(records) == 1:
             bad = 0
@@ -301,16 +303,16 @@ class Member:
             if not self._apply_good(sql, [record], {TopicPartition(record.topic, record.partition): record.offset + 1}):
                 return
         if bad is not None:
-            error.add_note(note := self._how_to_skip(records[bad]))
+            error.add_note(note := self._how_to_skip(records[bad].topic, records[bad].partition, records[bad].offset))
             log.error("%s", note)
 
-    def _how_to_skip(self, record: Record[Any, Any]) -> str:
+    def _how_to_skip(self, topic: str, partition: int, offset: int) -> str:
         group = self._group.replace("'", "''")
         return (
-            f"group {self._group!r} has failed at {record.topic}[{record.partition}] offset {record.offset}. Earlier "
-            f"records are committed. To skip it: UPDATE logeion_offsets SET next_offset = {record.offset + 1} "
-            f"WHERE group_id = '{group}' AND topic = '{record.topic}' AND partition_id = {record.partition} "
-            f"AND next_offset <= {record.offset}"
+            f"group {self._group!r} has failed at {topic}[{partition}] offset {offset}. Earlier "
+            f"records are committed. To skip it: UPDATE logeion_offsets SET next_offset = {offset + 1} "
+            f"WHERE group_id = '{group}' AND topic = '{topic}' AND partition_id = {partition} "
+            f"AND next_offset <= {offset}"
         )
 
     def _wait_for_turn(self, sql: Sql) -> None:

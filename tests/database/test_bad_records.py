@@ -52,6 +52,21 @@ def test_a_record_that_fails_only_at_the_commit_is_named(db, consume, send, topi
     assert db.done() == ["0", "1", "3"]
 
 
+def test_a_record_that_cannot_be_decoded_is_named(db, send, topic, logeion_client):
+    def handler(record, connection):
+        run(connection, "INSERT INTO done VALUES (?)", str(record.value))
+
+    def consume():
+        run_consumer(logeion_client, db, logeion.Topic(topic, value=int), group=topic, handler=handler, until="end")
+
+    send("0", "bad", "2")
+    with pytest.raises(logeion.DecodeError) as caught:
+        consume()
+    skip(db, caught.value, topic, 1)
+    consume()
+    assert db.done() == ["0", "2"]
+
+
 def test_a_record_whose_temporary_error_always_returns_is_named(db, consume, send, topic, monkeypatch):
     def handler(record, connection):
         if record.value == b"2":
