@@ -13,15 +13,19 @@ from .kafka_names import KAFKA_SETTINGS, Equivalent, dotted, equivalent
 
 # Kafka's clients have settings that begin so, too.
 _ALSO_OF_CLIENTS = (
+    "cluster.id",
     "compression.",
     "confluent.",
     "connections.max.idle.",
+    "fetch.max.",
+    "metric.",
     "socket.send.",
     "socket.receive.",
     "ssl.key",
     "ssl.trust",
 )
 _OTHER_UNIT = re.compile(r"\.(d|days?|h|hrs?|hours?|mins?|minutes?|s|secs?|seconds?)$")
+_OTHER_SIZE = re.compile(r"\.([kmgt]i?b|[a-z]+bytes|size)$")
 
 
 def advice(row: Equivalent, value: str | None = None, *, to_node: bool = True) -> str:
@@ -57,7 +61,12 @@ def for_topic(name: str, value: str | None = None) -> str:
         return f"; in Kafka it is a setting of brokers: {advice(row, value)}"
     if row and row.note:
         return f"; {advice(row, value, to_node=False)}"
-    in_ms, has_other_unit = _OTHER_UNIT.subn(".ms", dotted(name))
+    # These times are short. As a topic's retention, they would delete its records.
+    for word, other in (("check", "log.retention.check.interval.ms"), ("offset", "offsets.retention.minutes")):
+        if word in dotted(name) and "reten" in dotted(name):
+            return f"; the nearest is {other}, a setting of Kafka's brokers: {advice(KAFKA_SETTINGS[other])}"
+    in_bytes, has_other_size = _OTHER_SIZE.subn(".bytes", dotted(name))
+    in_ms, has_other_unit = _OTHER_UNIT.subn(".ms", in_bytes)
     meant = {key: row.ours for key, row in KAFKA_SETTINGS.items() if row.of_topics}
     meant |= {dotted(key): key for key in TOPIC_CONFIGS}
     close = difflib.get_close_matches(in_ms, [key for key in meant if "local" not in key or "loc" in in_ms], n=1)
@@ -65,6 +74,8 @@ def for_topic(name: str, value: str | None = None) -> str:
         return ""
     if meant[close[0]].endswith(".ms") and (has_other_unit or not in_ms.endswith((".ms", ".msec"))):
         return f"; the nearest setting is {meant[close[0]]}, in milliseconds"
+    if meant[close[0]].endswith(".bytes") and has_other_size:
+        return f"; the nearest setting is {meant[close[0]]}, in bytes"
     return f"; did you mean {meant[close[0]]}?"
 
 
@@ -95,7 +106,7 @@ def ignored_variables(environment: Mapping[str, str]) -> list[str]:
         for name in sorted(environment)
         if (name.startswith("KAFKA_") or (name.startswith("LOGEION_") and "__" not in name))
         # For a service such as kafka-zookeeper, Kubernetes sets variables itself.
-        and not re.search(r"_SERVICE_|_PORT(_|$)", name)
+        and not re.search(r"_SERVICE_|(?<!_ADVERTISED)_PORT(_|$)", name)
         and (row := equivalent(name))
     }
     if all(dotted(name).startswith(_ALSO_OF_CLIENTS) for name in rows):

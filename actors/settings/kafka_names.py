@@ -33,6 +33,12 @@ def _in_ms(ours: str, unit_ms: int) -> Equivalent:
     return Equivalent(ours, "in milliseconds", lambda text: str(max(-1, int(text) * unit_ms)))
 
 
+def _node_id(text: str) -> str:
+    if int(text) < 0:  # Kafka would generate one
+        raise ValueError(text)
+    return text
+
+
 def _selector(text: str) -> str:
     if not text.strip().endswith("RackAwareReplicaSelector"):
         raise ValueError(text)
@@ -51,9 +57,9 @@ _SAME_VALUE = {
     "allow.everyone.if.no.acl.found": "acls.allow_if_no_acl",
     "auto.create.topics.enable": "topics.auto_create",
     "broker.heartbeat.interval.ms": "controller.heartbeat_ms",
-    "broker.id": "node.id",
     "broker.rack": "node.rack",
     "broker.session.timeout.ms": "controller.session_ms",
+    "cluster.id": "cluster.id",
     "connections.max.idle.ms": "limits.idle_ms",
     "connections.max.reauth.ms": "sasl.max_reauth_ms",
     "controller.quorum.election.timeout.ms": "controller.election_ms",
@@ -109,9 +115,11 @@ _INSTEAD = {
     **dict.fromkeys(BROKER_CONFIGS, "set it with `logeion cluster config`"),
     "advertised.host.name": "set `listeners.advertise`",
     "advertised.listeners": "set `listeners.advertise` to one address; further listeners go into `listeners.more`",
+    "advertised.port": "set `listeners.advertise` to host:port",
     "auto.leader.rebalance.enable": "`controller.rebalance_ms=0` turns it off",
     "controller.quorum.bootstrap.servers": "set `cluster.voters`, unless there is only one node",
     "controller.quorum.voters": "set `cluster.voters`, unless there is only one node",
+    "create.topics": "run `logeion topic create` after the start",
     "delete.topic.enable": "topics can always be deleted, unless ACLs forbid it",
     "group.share.delivery.count.limit": "set `share.delivery.count.limit` on each queue",
     "group.share.partition.max.record.locks": "set `share.partition.max.record.locks` on each queue",
@@ -133,7 +141,9 @@ _ABSENT = """
     log.message.* metadata.log.* num.*.threads* num.replica.fetchers offsets.commit.* offsets.retention.check.*
     offsets.topic.* process.roles queued.max.requests replica.fetch.*.bytes replica.socket.* sasl.mechanism.*.protocol
     security.inter.broker.protocol share.coordinator.* socket.*.buffer.bytes transaction.abort.* transaction.remove.*
-    transaction.state.log.* unstable.* zookeeper.*
+    transaction.state.log.* unstable.* zookeeper.* *.policy.class.name *.purgatory.* broker.id.generation.enable
+    delegation.token.* fetch.max.bytes leader.imbalance.* max.incremental.fetch.* metric.reporters
+    principal.builder.class reserved.broker.max.id transaction.partition.verification.enable
 """
 
 # If several names have one equivalent, the first one here wins, as in Kafka. * stands for any text.
@@ -141,6 +151,7 @@ KAFKA_SETTINGS: dict[str, Equivalent] = {
     **{name: Equivalent(note=note) for name, note in _INSTEAD.items()},
     **{name: Equivalent(ours) for name, ours in _SAME_VALUE.items()},
     "authorizer.class.name": Equivalent("acls.enabled", "as true or false", lambda text: "true" if text else "false"),
+    "broker.id": Equivalent("node.id", "as a number from 0 on", _node_id),
     "leader.imbalance.check.interval.seconds": _in_ms("controller.rebalance_ms", 1_000),
     "listeners": Equivalent("listeners.port", "with `listeners.bind` and `listeners.more`", _only_port),
     "log.retention.minutes": _in_ms("retention.ms", 60_000),

@@ -46,6 +46,11 @@ def test_a_brokers_name_on_a_topic_leads_to_its_own_topic_setting():
         ("retention.days=7", "is retention.ms, in milliseconds"),
         ("log.retention.huors=7", "is retention.ms, in milliseconds"),
         ("log.retention.check.interval.ms=5", "fixed at 5 minutes"),
+        ("retention.check.interval.ms=5", "fixed at 5 minutes"),
+        ("log.retention.check.ms=5", "fixed at 5 minutes"),
+        ("offsets.retention.ms=5", "set `groups.offsets_retention_ms`"),
+        ("retention.gb=5", "is retention.bytes, in bytes"),
+        ("log.retention.megabytes=5", "is retention.bytes, in bytes"),
         ("offsets.retention.minutes=1", "set `groups.offsets_retention_ms=60000`"),
     ],
 )
@@ -85,6 +90,12 @@ def test_one_warning_names_the_variables_of_brokers_and_shows_no_password():
     (warning,) = loaded.warnings
     assert all(word in warning for word in (*names, "topics.partitions", "retention.ms=7200000", "node.rack"))
     assert "sesame" not in warning and "BOOTSTRAP" not in warning and loaded.config == load().config
+
+
+@pytest.mark.parametrize("name", ["KAFKA_CREATE_TOPICS", "KAFKA_ADVERTISED_PORT", "KAFKA_PRINCIPAL_BUILDER_CLASS"])
+def test_the_variables_of_common_images_are_named(name):
+    (warning,) = load(environment={name: "1"}).warnings
+    assert name in warning
 
 
 def test_a_variable_that_a_flag_overrides_is_named():
