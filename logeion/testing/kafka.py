@@ -73,6 +73,7 @@ class Kafka:
     def forked(self) -> None:
         """Internal: a forked child opens its own connections."""
         self._cluster = self._producer = None
+        watch(self)  # the child may fork too
 
     # Topics
 

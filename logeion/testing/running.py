@@ -66,6 +66,7 @@ class Running(Kafka, abc.ABC):
         if os.environ.get("LOGEION_STORAGE__FLUSH", "os") != "os" and "storage.flush" not in self._settings:
             self._warn("LOGEION_STORAGE__FLUSH has no effect: give the setting storage.flush")
         self._owner = os.getpid()
+        self._claims = contextlib.ExitStack()
         self._tie = -1
         self.details: dict[str, Any] = {}
 
@@ -75,6 +76,7 @@ class Running(Kafka, abc.ABC):
 
     def stop(self) -> None:
         """Shuts everything down; kills it if that takes 5 s. Returns when all processes have ended."""
+        self._claims.close()
         self.close()
         if self._owner == os.getpid():  # a forked child leaves the broker to its parent
             self._end_up()
@@ -95,8 +97,10 @@ class Running(Kafka, abc.ABC):
         """
         try:
             if port := int(self._settings.get(setting, 0)):
-                for further in range(port + 1, port + nodes):
-                    socket.create_server((HOST, further)).close()
+                for each in range(port, port + nodes):
+                    # A node listens only a second from now. Until then, this name keeps other fixtures from its port.
+                    self._claims.enter_context(socket.socket(socket.AF_UNIX)).bind(f"\0logeion-testing-{each}")
+                    socket.create_server((HOST, each)).close()
                 return socket.create_server((HOST, port), backlog=256)
         except (ValueError, OverflowError) as error:
             raise BrokerError(f"{setting}={self._settings[setting]} is not a port (0 to 65535)") from error
@@ -140,7 +144,8 @@ class Running(Kafka, abc.ABC):
 
     def registry_url(self, node: int = 1) -> str:
         """The address of this node's schema registry. Raises BrokerError without the setting ``registry.port``."""
-        url: str = next(details["registry"] for details in self.details["nodes"] if details["node"] == node)
+        nodes = self.details["nodes"]
+        url: str = next(details["registry"] for details in nodes if details["node"] == node or len(nodes) == 1)
         if not url:
             raise BrokerError('no schema registry runs here: start with the settings {"registry.port": "0"}')
         return url
@@ -168,6 +173,7 @@ class Running(Kafka, abc.ABC):
     def _await_ready(self, seconds: float = READY_S) -> None:
         if not self._launcher.await_ready(seconds):
             raise BrokerError(f"the broker did not become ready; its log:\n{self.log_text()}")
+        self._claims.close()
         self.details = self._launcher.read_details()
 
 
@@ -235,7 +241,7 @@ class Registry(Broker):
     @property
     def url(self) -> str:
         """The address for ``schema.registry.url``."""
-        return self.registry_url(self.details["nodes"][0]["node"])
+        return self.registry_url()
 
 
 def actors_at(admin: str, timeout_s: float = 5.0, token_file: str = "") -> list[dict[str, Any]]:

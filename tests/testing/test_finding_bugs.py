@@ -59,6 +59,9 @@ with logeion.testing.broker() as broker:
             numbers = [faults.delay("Fetch", 1).number for _ in range(50)]
             faults.clear()
             broker.produce(topic, " ".join(map(str, numbers)), "child")
+            if grandchild := os.fork():
+                sys.exit(os.waitpid(grandchild, 0)[1] != 0)
+            broker.produce(topic, "grandchild")
             sys.exit()
     assert [os.waitpid(child, 0)[1] for child in children] == [0, 0]
     found = broker.assert_produced(topic, 2, key="child")

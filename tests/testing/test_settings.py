@@ -9,6 +9,7 @@ import pytest
 
 import logeion
 import logeion.testing
+from logeion.actors.settings.config import load
 from logeion.actors.settings.kafka_names import equivalent
 from logeion.testing.settings import translated
 
@@ -54,6 +55,22 @@ def test_milliseconds_win_over_hours_and_each_ignored_setting_is_named():
     assert {warning.split()[0].partition("=")[0] for warning in warnings} == set(ignored)
 
 
+def test_a_node_accepts_the_ids_of_a_compose_file(tmp_path):
+    broker = logeion.testing.Broker(tmp_path, {"CLUSTER_ID": "abc", "KAFKA_BROKER_ID": -1})
+    config = load(environment=broker._options()["env"]).config
+    assert (config.cluster.id, config.node.id) == ("abc", 1)
+    assert [warning.split()[0] for warning in broker.warnings] == ["KAFKA_BROKER_ID=-1"]
+
+
+def test_of_two_brokers_that_start_together_one_gets_the_port(tmp_path, reserved):
+    port = str(reserved.getsockname()[1])
+    first, second = (logeion.testing.Broker(tmp_path, {"http.port": port}) for _ in range(2))
+    assert (first._port("http.port"), second._port("http.port")) == (port, "0")
+    first.stop()
+    assert second._port("http.port") == port
+    second.stop()
+
+
 def test_a_broker_describes_the_settings_that_it_got_by_kafkas_names(logeion_client, reserved, monkeypatch, caplog):
     usual = {row.name: row.value for row in logeion_client.admin.broker_configs(1) if "logeion." not in row.name}
     assert [name for name in usual if not equivalent(name)] == []
@@ -69,6 +86,8 @@ def test_a_broker_describes_the_settings_that_it_got_by_kafkas_names(logeion_cli
         with logeion.connect(f"127.0.0.1:{port}") as client:
             assert {row.name: int(row.value) for row in client.admin.broker_configs(2, given)} == given
         assert broker.log.read_text().count("KAFKA_PROCESS_ROLES") == 1
+        with pytest.raises(logeion.testing.BrokerError, match="no schema registry"):  # the only node is not node 1
+            broker.registry_url()
     assert len(broker.warnings) == 2 and "node.data_dir has no effect" in caplog.text
 
 
