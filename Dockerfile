@@ -19,4 +19,4 @@ HEALTHCHECK --interval=10s --start-period=60s \
     CMD ["/opt/logeion/bin/python", "-m", "logeion.console.probe", "/var/lib/logeion", "http://127.0.0.1:9644"]
 ENTRYPOINT ["logeion"]
 # --advertise would override the user's variable, and an ENV the files of generated clusters.
-CMD ["up", "--data", "/var/lib/logeion", "--bind", "0.0.0.0", "--default-advertise", "127.0.0.1"]
+CMD ["up", "--data", "/var/lib/logeion", "--bind", "0.0.0.0", "--default-advertise", "127.0.0.1:9092"]

@@ -109,7 +109,7 @@ def test_the_images_command_advertises_what_the_manuals_compose_file_says(monkey
     (compose,) = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs/recipes/replace-kafka.md").read_text(), re.DOTALL)
     loaded = []
     monkeypatch.setattr(command, "run", lambda flags: loaded.append(options.settings(flags)))
-    for variables in ({}, yaml.safe_load(compose)["services"]["kafka"]["environment"]):
+    for variables in ({"LOGEION_LISTENERS__PORT": "1"}, yaml.safe_load(compose)["services"]["kafka"]["environment"]):
         assert CliRunner().invoke(up, json.loads(words)[1:], env=variables).exit_code == 0
     told = [list(map(advertised, each.config.listeners.all())) for each in loaded]
     assert told == [["127.0.0.1:9092"], ["kafka:9092", "127.0.0.1:9092"]]
