@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import partial
 
+from logeion.wire.apis import ACK_RELEASE
 from logeion.wire.errors import UnknownTopicOrPartitionError
 
 from .. import clock
@@ -84,25 +85,31 @@ class Ending:
         # A running job may come back for a retry. But a program may keep jobs outside a ``with`` until its loop ends.
         if any(not lock.settled and (lock.entered or lock.outcome is not None) for lock in self._open):
             return
+        self._passed -= {lock.source.tp for lock in self._open if lock.outcome == ACK_RELEASE or lock.error}
+        self._open = {lock for lock in self._open if not lock.settled}
+        # The backlog does not count the jobs in and behind an open transaction.
+        latest, stable = await self._find_ends(), await self._find_ends(committed=True)
         backlogs = await Admin(self._cluster).queue_backlog(self._group) if ends else {}
         self._check_at = clock.now() + CHECK_S
-        for tp, end in ends.items():
+        for tp, first_end in ends.items():
+            end = min(first_end, latest.get(tp, 0))  # the topic may be deleted
             backlog = backlogs.get(tp, Backlog(None, None))
             # Apache Kafka does not count waiting jobs, and its stored start can stay before finished ones.
-            drained = 0 in (backlog.waiting, backlog.lag) or (backlog.start_offset or 0) >= end
+            none_waits = 0 in (backlog.waiting, backlog.lag) and stable.get(tp, 0) >= end
+            drained = none_waits or (backlog.start_offset or 0) >= end
             if end and not drained and tp not in self._passed:
                 return
         if delayed := sum(backlog.delayed or 0 for tp, backlog in backlogs.items() if tp in ends):
             log.warning("queue %r: jobs that wait for a retry are left for the next run: %d", self._group, delayed)
         self._worker.stop()
 
-    async def _find_ends(self) -> dict[TopicPartition, int]:
+    async def _find_ends(self, *, committed: bool = False) -> dict[TopicPartition, int]:
         ends: dict[TopicPartition, int] = {}
         for topic in self._topics:
-            ends |= await self._cluster.retrying(partial(self._ends_of, topic), what=f"the end of {topic!r}")
+            ends |= await self._cluster.retrying(partial(self._ends_of, topic, committed), what=f"the end of {topic!r}")
         return ends
 
-    async def _ends_of(self, topic: str) -> dict[TopicPartition, int]:
+    async def _ends_of(self, topic: str, committed: bool) -> dict[TopicPartition, int]:
         led: dict[int, list[int]] = {}
         partitions = 0
         with suppress(UnknownTopicOrPartitionError):  # the worker warns of it
@@ -111,7 +118,8 @@ class Ending:
             led.setdefault(self._cluster.metadata.leader(topic, partition), []).append(partition)
         ends = {}
         for node, numbers in led.items():
-            for tp, row in (await list_offsets(self._cluster, node, {topic: numbers}, LATEST)).items():
+            rows = await list_offsets(self._cluster, node, {topic: numbers}, LATEST, isolation=int(committed))
+            for tp, row in rows.items():
                 if row.error_code:
                     raise refusal(row.error_code, f"{topic}[{tp.partition}]")
                 ends[tp] = row.offset

@@ -81,6 +81,40 @@ def test_until_the_end_threads_run_each_job_and_its_retry_and_a_second_run_none(
         assert list(queue) == []
 
 
+def test_until_the_end_retries_an_older_job_that_fails_after_a_newer_one_came(
+    client: logeion.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logeion.client.queues.ending.CHECK_S", 0.0)
+    name = jobs(client, [b"old"])
+    with client.queue(name, group=name, until="end", max_jobs=2) as queue, client.producer() as producer:
+        with next_job(queue) as old:
+            producer.send(name, b"new").result()
+            next_job(queue).accept().result()
+            old.release().result()
+        assert next_job(queue).value == b"old"
+
+
+def test_until_the_end_stops_if_the_topic_is_deleted(client: logeion.Client) -> None:
+    name = jobs(client, [b"a"])
+    with client.queue(name, group=name, until="end") as queue:
+        next_job(queue).accept().result()
+        client.admin.delete_topic(name)
+        assert list(queue) == []
+
+
+def test_until_the_end_waits_for_the_jobs_in_and_behind_an_open_transaction(client: logeion.Client) -> None:
+    name = jobs(client, [b"a"])
+    with client.queue(name, group=name, safe=True, until="end") as queue, client.producer() as plain:
+        with client.producer(transactional_id=name) as producer, producer.transaction():
+            producer.send(name, b"in").result()
+            plain.send(name, b"behind").result()
+            next_job(queue).accept().result()
+            assert queue.poll(1) is None
+        seen = []
+        queue.run(lambda job: seen.append(job.value))
+    assert seen == [b"in", b"behind"]
+
+
 def test_until_the_end_stops_although_new_jobs_keep_coming(client: logeion.Client) -> None:
     name, done = jobs(client, [b"a", b"b"]), []
     with client.queue(name, group=name, until="end") as queue, client.producer() as producer:
