@@ -16,6 +16,7 @@ FIGURE = re.compile(r"[-+\u2212($€£ ]*\d[-+\d.,:/'\sTZEe]*[)%$€£]?")
 _YEAR = re.compile(r"(19|20)\d\d")
 _NO_VALUE = re.compile(r"|-+|\?|#.*|n/?a|\\N|nan|null|none|unknown|-?inf(inity)?", re.IGNORECASE)
 _NAME = re.compile(r"[^\W\d][-\w ]*\.?")
+_COMMENTED_NAMES = re.compile(rf"# ?[\w{SEPARATORS}]+")
 _HTML = re.compile(r"\s*<(!doctype html|html|table|\?xml)[\s>]", re.IGNORECASE)
 _RARE_SEPARATORS = "^~\x01\x1f¦§"
 # A second header or a row of units is looked for in so many rows below the header.
@@ -191,6 +192,8 @@ def _later_header(rows: Rows, header: int) -> int | None:
 
 def _is_preface(rows: Rows, header: int, later: int) -> bool:
     """Whether the rows before ``later`` are surely remarks. A real header may begin with "#" too."""
+    if later == header + 1 and _COMMENTED_NAMES.fullmatch(rows[header].text.strip()):
+        return False
     above = [record for number, record in rows.items() if header <= number < later]
     below = [record.cells for number, record in rows.items() if number > later]
 

@@ -95,13 +95,20 @@ class Totals:
             if unknown or gaps or label.lower() not in ("total", "sum") or self._matches(figures, 0.02):
                 return Verdict.TOTAL, label
             return Verdict.DATED if any(map(_DAY.match, figures.values())) else Verdict.UNEQUAL, label
+        starred = label[0] == "*"
         matches = self._matches(figures, 1e-9)
         every = len(matches) == len(figures) and any(value for _, value in matches)
         telling = any(rows > 1 and abs(value) >= _TELLING for rows, value in matches)
         texts = {_IN_LABEL.sub("", label).strip(), *(cell for at, cell in others.items() if at not in figures)}
         repeats = texts <= {"", *self._previous}  # such as the group's name, and the currency
         if self._expected:
-            total = (gaps and (repeats or every)) or (every and repeats) or (telling and (every or bare or gaps))
+            # Figures before the label may be positions, of which 30 is the sum of 10 and 20.
+            near = bool(self._matches({at: cell for at, cell in figures.items() if at > cells.index(label)}, 0.02))
+            total = (first or not starred) and (
+                (every and (gaps or repeats or telling))
+                or (gaps and repeats and (near or starred))
+                or (near and telling and (bare or gaps))
+            )
         else:
             total = first and every and telling and (gaps or repeats)
         if total:
