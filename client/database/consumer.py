@@ -98,6 +98,7 @@ class Member:
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
         self._handling: int | None = None  # the index in its batch of the record that the handler has
+        self._has_handled = False  # whether the handler has had a record of this batch
         # By partition, the stored offset from which this member has read on without a gap.
         self._read_from: dict[TopicPartition, int] = {}
         self._owned: frozenset[TopicPartition] = frozenset()  # unlike ``assignment``, only between the callbacks
@@ -280,7 +281,7 @@ class Member:
 
     def _apply_good(self, sql: Sql, records: list[Record[Any, Any]], ends: dict[TopicPartition, int]) -> bool:
         """Like ``_apply``. If a record fails, commits those before it, and names it in the error."""
-        self._handling = None
+        self._handling, self._has_handled = None, False
         try:
             return self._apply(sql, records, ends)
         except (TransactionEndedError, HandlerNotRunError):
@@ -296,6 +297,8 @@ class Member:
             if bad == 0:
                 error.add_note(self._how_to_skip(records[0].topic, records[0].partition, records[0].offset))
             return
+        if not self._has_handled:
+            return  # one of our own statements has failed, and no record is to blame
         if len(records) == 1:
             bad = 0
         # One by one, because the database may report a record's fault later: a deferred constraint fails at the commit.
@@ -351,7 +354,7 @@ class Member:
                         if not applied[tp].add(event):
                             repeats.setdefault(tp, []).append(record.offset)
                             continue
-                    self._handling = index
+                    self._handling, self._has_handled = index, True
                     _check_has_run(self._handler(record, sql.connection))
                     self._handling = None
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.

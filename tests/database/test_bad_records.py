@@ -188,3 +188,12 @@ def test_two_members_that_lock_rows_in_opposite_order_deadlock_once(
             producer.send(topic, b"", partition=number % 2)
     until(lambda: db.ask("SELECT sold FROM sales") == [(100,), (100,)], 60)
     assert sum("deadlock" in message.lower() for message in caplog.messages) == 1
+
+
+@on("sqlite")
+def test_no_record_is_blamed_for_a_missing_table_of_ours(db, consume, topic, logeion_client):
+    save(db, topic, "a:0")
+    run_relay(logeion_client, db, until="end")
+    db.ask("DROP TABLE logeion_applied")
+    error = consume().exception(60)
+    assert "logeion_applied" in str(error) and not hasattr(error, "__notes__")
