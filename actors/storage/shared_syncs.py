@@ -11,6 +11,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor, Future
 from functools import partial
+from operator import attrgetter
 from typing import Protocol
 
 from logeion.log.disk.redo import Journals
@@ -37,6 +38,9 @@ CLEAN_AGAIN_S = 1.0
 # syncfs also writes several files of each log that has entries in the journal. So many such logs may be written along,
 # or as many as wait.
 WRITTEN_ALONG = 16
+# A late turn may hang on one file, and so would a syncfs. So many logs try one anyway: file by file, a slow disk would
+# make each further turn late too.
+BACKLOG = 64
 
 # A log that has rolled has about so many files to sync. So a turn takes fewer such logs, and may last longer.
 ROLLED_FILES, ROLLED_LOGS, ROLLED_LATE_S = 8, 64, 2.0
@@ -47,6 +51,8 @@ class Waiting(Protocol):
 
     device: int
     """The file system that has the log."""
+    topic: str
+    """The same for all logs of one topic."""
 
     def prepare(self, job: Job) -> bool:
         """Give the job a handle for all that is written now; False if there is nothing to sync."""
@@ -104,13 +110,14 @@ class SharedSyncs:
         # The logs that use this object.
         self.logs: set[Waiting] = set()
         self._threads: Executor | None = None
-        self._urgent: SyncOrder[Job] = SyncOrder(TURNS, LATE_S)
+        topic_of = attrgetter("log.topic")
+        self._urgent: SyncOrder[Job] = SyncOrder(TURNS, LATE_S, topic_of)
         # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but no urgent sync.
-        self._unhurried: SyncOrder[Job] = SyncOrder(1, LATE_S)
+        self._unhurried: SyncOrder[Job] = SyncOrder(1, LATE_S, topic_of)
         # The syncs that let a journal go. They must end in time, so they do not wait for the unhurried ones.
-        self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S)
+        self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S, topic_of)
         # A thousand logs may roll at once. The other logs do not queue behind them.
-        self._rolled: SyncOrder[Job] = SyncOrder(TURNS, ROLLED_LATE_S, ROLLED_LOGS)
+        self._rolled: SyncOrder[Job] = SyncOrder(TURNS, ROLLED_LATE_S, topic_of, ROLLED_LOGS)
         self._orders = (self._urgent, self._rolled, self._renewals, self._unhurried)
         self._futures: dict[Turn[Job], list[Future[float]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
@@ -187,12 +194,14 @@ class SharedSyncs:
         if self._threads is None:
             self._threads = self._system.threads(3 * TURNS * SIDE_BY_SIDE + 1, "sync")
         handles = [job.handle for job in jobs if job.handle is not None]
-        alone = turns is not self._unhurried and len(turns.under_way) == 1
+        catches_up = len(jobs) >= BACKLOG and not any(late.syncs_all for late in turns.under_way)
+        may_sync_all = turns is not self._unhurried and (len(turns.under_way) == 1 or catches_up)
         if turns is self._urgent and len(jobs) <= len(self._rolled.waiting):
-            alone = False  # a syncfs would wait for the files of all logs that have rolled
+            may_sync_all = False  # a syncfs would wait for the files of all logs that have rolled
         files = len(jobs) * (ROLLED_FILES if turns is self._rolled else 1)
-        if alone and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(files):
+        if may_sync_all and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(files):
             self.journal.written.clear()
+            turn.syncs_all = True
             works = [partial(self._sync_all, turn, handles[0].directory)]
         elif len(jobs) == 1 or turns is self._unhurried:
             works = [partial(self._sync_each, turn)]

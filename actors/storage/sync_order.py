@@ -2,11 +2,14 @@
 
 The waiting logs are taken together, in one *turn*, and a log that comes meanwhile waits for the next one. A turn that
 takes too long may hang on one log for good. Then another thread takes over the logs that the first has not begun.
+If logs queue up, their topics alternate, so that a thousand partitions of one topic do not hold up another topic.
 """
 
 from __future__ import annotations
 
-from collections import deque
+from collections import defaultdict, deque
+from collections.abc import Callable
+from itertools import count
 from typing import Generic, TypeVar
 
 T = TypeVar("T")
@@ -21,6 +24,8 @@ class Turn(Generic[T]):
     def __init__(self, together: list[T], begun: float) -> None:
         self.left: deque[T] = deque(together)
         self.begun: float = begun
+        # Whether one call syncs the whole file system for this turn.
+        self.syncs_all: bool = False
 
     def take(self) -> T | None:
         """The next log to sync, which no other thread gets; None if there is none left."""
@@ -34,7 +39,8 @@ class SyncOrder(Generic[T]):
     """The turns ``under_way``, oldest first, at most one for each of the ``threads``. A turn that lasts ``late_s`` is
     too long."""
 
-    def __init__(self, threads: int, late_s: float, most: int = TURN_LOGS) -> None:
+    def __init__(self, threads: int, late_s: float, topic_of: Callable[[T], str], most: int = TURN_LOGS) -> None:
+        self._topic_of = topic_of
         self.under_way: list[Turn[T]] = []
         self.waiting: list[T] = []
         self._threads = threads
@@ -65,10 +71,18 @@ class SyncOrder(Generic[T]):
             for late in self.under_way:
                 while (waiter := late.take()) is not None:
                     together.append(waiter)
-        together += self.waiting[: self._most]
+        if len(self.waiting) > self._most:
+            self.waiting = self._alternating(self.waiting)
+        taken = self.waiting[: self._most]
+        together = self._alternating(together + taken) if together else taken
         if not together:
             return None
         del self.waiting[: self._most]
         turn = Turn(together, now)
         self.under_way.append(turn)
         return turn
+
+    def _alternating(self, logs: list[T]) -> list[T]:
+        """The first log of each topic, then the second of each, and so on."""
+        places: defaultdict[str, count[int]] = defaultdict(count)
+        return sorted(logs, key=lambda log: next(places[self._topic_of(log)]))

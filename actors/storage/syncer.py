@@ -58,6 +58,7 @@ class LogSyncer(Member):
         syncs: SharedSyncs,
     ) -> None:
         self.device: int = log.store.files.identity(log.active.fd)[0]
+        self.topic: str = log.store.directory.rpartition("-")[0]
         self._log = log
         self._loop = system.loop
         self._time = system.loop.time

@@ -75,6 +75,23 @@ def test_new_logs_that_a_late_turn_leaves_to_the_next_are_durable(world, monkeyp
         assert records_of(open_log(world.disk, Path(replica.directory))) == {0: b"first"}
 
 
+def test_a_backlog_behind_a_late_turn_tries_one_call_for_all_but_no_second(world: SyncWorld) -> None:
+    slow, *others = served = world.serve(1 + shared_syncs.BACKLOG)
+    quiet(served, world)
+    slow.produce()
+    world.system.loop.run()
+    for replica in others:
+        replica.produce()
+    threads = []
+    for _ in range(2):
+        world.system.loop.run()
+        world.system.loop.pass_time(shared_syncs.LATE_S)
+        threads.append(len(world.system.pool.given))
+    assert threads == [2, 2 + shared_syncs.SIDE_BY_SIDE]
+    world.go_on()
+    assert [replica.ends for replica in served] == [[2]] * len(served)
+
+
 def test_what_is_written_during_a_sync_is_covered_by_the_next_one(world: SyncWorld) -> None:
     first, second = world.serve(2)
     quiet([first, second], world)

@@ -11,7 +11,7 @@ def rest(turn: Turn[str] | None) -> list[str]:
 
 
 def test_all_that_wait_are_taken_together_and_who_comes_meanwhile_waits_for_the_next_turn() -> None:
-    turns: SyncOrder[str] = SyncOrder(4, 0.25)
+    turns: SyncOrder[str] = SyncOrder(4, 0.25, str)
     assert turns.idle and turns.next(0.0) is None
     turns.waiting += ["a", "b"]
     first = turns.next(0.0)
@@ -25,7 +25,7 @@ def test_all_that_wait_are_taken_together_and_who_comes_meanwhile_waits_for_the_
 
 
 def test_another_thread_takes_over_what_a_late_turn_has_not_begun() -> None:
-    turns: SyncOrder[str] = SyncOrder(4, 0.25)
+    turns: SyncOrder[str] = SyncOrder(4, 0.25, str)
     turns.waiting += ["hangs", "b", "c"]
     late = turns.next(1.0)
     assert late is not None and late.take() == "hangs"
@@ -36,7 +36,7 @@ def test_another_thread_takes_over_what_a_late_turn_has_not_begun() -> None:
 
 
 def test_no_more_turns_than_threads() -> None:
-    turns: SyncOrder[str] = SyncOrder(2, 0.25)
+    turns: SyncOrder[str] = SyncOrder(2, 0.25, str)
     for number in range(2):
         turns.waiting.append("hangs")
         turn = turns.next(float(number))
@@ -45,3 +45,13 @@ def test_no_more_turns_than_threads() -> None:
     assert turns.deadline is None and turns.next(9.0) is None
     turns.under_way.pop(0)
     assert rest(turns.next(9.0)) == ["c"]
+
+
+def test_a_log_does_not_queue_behind_all_partitions_of_another_topic() -> None:
+    turns: SyncOrder[str] = SyncOrder(4, 0.25, lambda log: log[0], most=3)
+    turns.waiting += ["a1", "a2", "a3", "a4", "b1"]
+    first = turns.next(0.0)
+    assert list(first.left) == ["a1", "b1", "a2"]
+    assert (first.take(), first.take()) == ("a1", "b1")
+    turns.waiting.append("c1")
+    assert list(turns.next(0.25).left) == ["a2", "c1", "a3", "a4"]
