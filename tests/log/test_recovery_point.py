@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import errno
+
 import msgspec
 import pytest
 
@@ -9,6 +11,7 @@ from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig
 from logeion.log.formats import checkpoints, names
 from logeion.log.log import Log
+from logeion.wire.errors import StorageError
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.test_transactions import committed, end, leader, settle, write
 from tests.log.world import DIRECTORY, NOW, append, find_offset
@@ -133,5 +136,22 @@ def test_a_snapshot_that_reached_the_disk_before_an_abort_does_not_hide_the_abor
     with log.store.reading(name := names.stem(3) + names.SNAPSHOT) as fd:
         log.store.sync(fd, name)
     disk.crash_host(*crash)
+    settle(log := leader(disk))
+    assert committed(log) == [2]
+
+
+@pytest.mark.parametrize("rolls", [False, True])
+def test_an_abort_survives_a_failed_sync_of_its_index_and_a_process_crash(rolls: bool) -> None:
+    log = leader(disk := MemoryDisk())
+    assert [write(log, 1), end(log, 1, False), write(log, -1), log.sync()] == [0, 1, 2, 3]
+    log.producer_state.write_snapshot(3)
+    if rolls:
+        log.roll()
+    disk.fail("sync", names.TXN_INDEX, errno.EIO)
+    with pytest.raises(StorageError):
+        log.sync() if rolls else log.raise_recovery_point()
+    disk.crash_process()
+    evicted = disk.names[log.store.path(names.stem(0) + names.TXN_INDEX)]
+    evicted.data[:] = bytes(len(evicted.data))
     settle(log := leader(disk))
     assert committed(log) == [2]

@@ -35,7 +35,7 @@ CHECKPOINT_BYTES = 64 * 1024 * 1024
 # start writes at most this much again, besides what was in flight or in a journal.
 SAVE_BYTES = 64 * 1024
 _PIECE = 1024 * 1024
-_NEXT_POINT = names.RECOVERY_POINT + names.TEMPORARY
+NEXT_POINT = names.RECOVERY_POINT + names.TEMPORARY
 
 
 class Durability:
@@ -140,9 +140,9 @@ class Durability:
             handle.add_file(store.path(name))
         for name in plan.others:
             handle.add_for_point(store.path(name))
-        store.unlink(_NEXT_POINT)
-        self._overwrite(_NEXT_POINT, self._encode_point(offset, plan.indexed), create=True)
-        handle.add_for_point(store.path(_NEXT_POINT))
+        store.unlink(NEXT_POINT)
+        self._overwrite(NEXT_POINT, self._encode_point(offset, plan.indexed), create=True)
+        handle.add_for_point(store.path(NEXT_POINT))
         self._next_point = handle, offset, plan
 
     def adopt_point(self, handle: SyncHandle) -> bool:
@@ -153,7 +153,7 @@ class Durability:
         self._next_point = None
         if handle.point_error is not None:
             raise handle.point_error
-        self._store.rename(_NEXT_POINT, names.RECOVERY_POINT)
+        self._store.rename(NEXT_POINT, names.RECOVERY_POINT)
         self.recovery_point = offset
         plan.done()
         self._loose.clear()
@@ -179,7 +179,10 @@ class Durability:
         self._unmark()
 
     def _sync_planned(self, plan: PointPlan) -> None:
-        store = self._store
+        store, has_aborts = self._store, any(name.endswith(names.TXN_INDEX) for name in plan.others)
+        if has_aborts and not store.files.exists(store.path(NEXT_POINT)):
+            # The file tells a start that this sync may have failed.
+            store.files.close(store.open_write(NEXT_POINT, create=True))
         for name in plan.indexes + plan.others:
             with store.reading(name) as fd:
                 try:
@@ -188,7 +191,7 @@ class Durability:
                     if name in plan.indexes:
                         self.fail_sync(error)
                     raise
-        if any(name.endswith(names.TXN_INDEX) for name in plan.others):
+        if has_aborts:
             store.sync_names()
 
     def begin(self) -> None:

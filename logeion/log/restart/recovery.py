@@ -35,6 +35,7 @@ from ..formats import checkpoints, names, txn_index
 from ..formats import index as indexes
 from ..formats.epochs import EpochCache
 from ..formats.tier_state import TierState
+from .durability import NEXT_POINT
 from .replay import Replayed, replay
 from .snapshots import drop_merged
 from .tier import restore_snapshot, sound_snapshot, with_remote_epochs
@@ -125,8 +126,12 @@ class Recovery:
         if tier is not None:
             epochs = with_remote_epochs(epochs, tier, log_start)
             restore_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
-        committed, trusted = state.high_watermark if state else 0, self._aborts_end(segments, stop, end)
+        drafted = NEXT_POINT in listing.leftovers
+        committed = state.high_watermark if state else 0
+        trusted = self._aborts_end(segments, stop, end) if stop.may_have_lost_pages or drafted else end
         replayed = replay(self._store, segments, snapshots, end, committed, self._now_ms, trusted)
+        if drafted:
+            self._store.unlink(NEXT_POINT)
         # A crash in a compaction leaves such snapshots, as earlier releases did.
         drop_merged(self._store, snapshots, segments)
         return Recovered(
@@ -157,7 +162,8 @@ class Recovery:
                 finish_swap(store, base)
             listing = self._look(store.list())
         for name in listing.leftovers:
-            store.unlink(name)
+            if name != NEXT_POINT:  # it stays until the aborted transactions are written again
+                store.unlink(name)
         return listing
 
     def _find_segments(
@@ -225,10 +231,9 @@ class Recovery:
 
     def _aborts_end(self, segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
         """The offset up to which the indexes of aborted transactions can be trusted: see ``transactions/aborts.py``."""
-        if not stop.may_have_lost_pages:
-            return end
         suspects = segments.values()[max(segments.bisect_left(stop.trusted) - 1, 0) :]
-        if not (self._saw_marker or stop.sync_failed or any(segment.abort_count for segment in suspects)):
+        has_index = any(segment.abort_count is not None for segment in suspects)
+        if not (has_index or stop.sync_failed or (self._saw_marker and stop.may_have_lost_pages)):
             return end
         # Earlier releases synced the entries with each snapshot, and not with the recovery point. This release may
         # since have written a snapshot exactly there.

@@ -4,7 +4,8 @@ A start or a truncation replays the log from a producer snapshot, and writes all
 rules make the entries below it safe:
 
 - The recovery point rises only when all entries below it are on the device.
-- After a host crash or a failed sync, the replay begins at or below the recovery point.
+- After a host crash or a failed sync, the replay begins at or below the recovery point. A sync may have failed
+  if the next point is still there under its temporary name.
 
 So neither an abort nor a snapshot waits for a sync.
 """
