@@ -45,6 +45,12 @@ BACKLOG = 64
 # A log that has rolled has about so many files to sync. So a turn takes fewer such logs, and may last longer.
 ROLLED_FILES, ROLLED_LOGS, ROLLED_LATE_S = 8, 64, 2.0
 
+# The time of a syncfs for more logs than this depends on the load, so it does not show a slow disk.
+FEW_LOGS = 16
+
+# The seconds of one sync, and the number of its logs.
+_Took = tuple[float, int]
+
 
 class Waiting(Protocol):
     """A log that waits for a sync."""
@@ -119,7 +125,7 @@ class SharedSyncs:
         # A thousand logs may roll at once. The other logs do not queue behind them.
         self._rolled: SyncOrder[Job] = SyncOrder(TURNS, ROLLED_LATE_S, topic_of, ROLLED_LOGS)
         self._orders = (self._urgent, self._rolled, self._renewals, self._unhurried)
-        self._futures: dict[Turn[Job], list[Future[float]]] = {}
+        self._futures: dict[Turn[Job], list[Future[list[_Took]]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
         self._planned = False
@@ -208,7 +214,7 @@ class SharedSyncs:
         else:
             works = [partial(self._sync_each, turn, handles)]
             works += [partial(self._sync_each, turn) for _ in range(min(len(jobs), SIDE_BY_SIDE) - 1)]
-        futures = self._futures[turn] = [self._threads.submit(self._timed, work) for work in works]
+        futures = self._futures[turn] = [self._threads.submit(work) for work in works]
         soon = self._system.loop.call_soon_threadsafe
         for future in futures:
             future.add_done_callback(lambda _: soon(self._ended, turns, turn))
@@ -242,8 +248,10 @@ class SharedSyncs:
             turns.under_way.remove(turn)
         self._collect()
         if ended:
-            seconds = max(future.result() for future in futures)
-            self.times.note(seconds, self._system.loop.time(), awaited=turns is self._urgent)
+            took = sorted([sync for future in futures for sync in future.result()])
+            if took:
+                seconds, logs = took[len(took) // 2]
+                self.times.note(seconds, self._system.loop.time(), awaited=turns is self._urgent and logs <= FEW_LOGS)
 
     def _collect(self) -> None:
         answers: list[Callable[[], object]] = []
@@ -256,28 +264,29 @@ class SharedSyncs:
 
     # In a thread
 
-    def _timed(self, sync: Callable[[], None]) -> float:
-        began = self._system.loop.time()
-        sync()
-        return self._system.loop.time() - began
-
-    def _sync_all(self, turn: Turn[Job], directory: str) -> None:
+    def _sync_all(self, turn: Turn[Job], directory: str) -> list[_Took]:
+        began, logs = self._system.loop.time(), len(turn.left)
         try:
             self._files.sync_all(directory)
         except OSError:
             # The error may be that of any file, also of another program. So each file is synced, to get its own result.
-            self._sync_each(turn)
-            return
+            return self._sync_each(turn)
+        seconds = self._system.loop.time() - began
         while (job := turn.take()) is not None:
             job.run(synced=True)
             self._done.append(job)
+        return [(seconds, logs)]
 
-    def _sync_each(self, turn: Turn[Job], begun: Sequence[SyncHandle] = ()) -> None:
+    def _sync_each(self, turn: Turn[Job], begun: Sequence[SyncHandle] = ()) -> list[_Took]:
+        took: list[_Took] = []
         for handle in begun:
             handle.begin()
         while (job := turn.take()) is not None:
+            began = self._system.loop.time()
             job.run()
+            took.append((self._system.loop.time() - began, 1))
             self._done.append(job)
             if turn.left and turn not in self._renewals.under_way:
                 # This log's producers need not wait for the other logs.
                 self._system.loop.call_soon_threadsafe(self._collect)
+        return took

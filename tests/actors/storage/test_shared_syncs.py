@@ -448,3 +448,17 @@ def test_logs_that_have_rolled_share_a_sync_for_which_no_other_log_waits() -> No
     world.go_on()
     assert world.synced(since) == [f"sync_all {rolled[0].directory}"]
     assert [(served.ends[-1], served.log.durability.recovery_point) for served in rolled] == [(2, 2)] * 3
+
+
+@pytest.mark.parametrize("together", [False, True])
+@pytest.mark.parametrize(("logs", "each_s", "slow"), [(40, 0.004, False), (3, 0.2, True)])
+def test_only_slow_syncs_show_a_slow_disk(world, monkeypatch, together, logs, each_s, slow):
+    monkeypatch.setattr(world.disk, "can_sync_all", lambda path: together)
+    quiet(served := world.serve(logs), world)
+    spent, time = [], world.system.loop.time
+    monkeypatch.setattr(world.system.loop, "time", lambda: time() + sum(spent))
+    monkeypatch.setattr(world.disk, "fdatasync", lambda fd: spent.append(each_s))
+    monkeypatch.setattr(world.disk, "sync_all", lambda path: spent.append(logs * each_s))
+    for _ in range(3):
+        quiet(served, world)
+    assert (world.syncs.times.usual_s(world.system.loop.time()) > 0.1) == slow
