@@ -5,7 +5,9 @@ from __future__ import annotations
 import errno
 
 import pytest
+from msgspec.structs import replace
 
+from logeion.log.checks.verify import verify
 from logeion.log.formats import names
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
@@ -74,3 +76,44 @@ def test_deleted_segments_stay_until_a_snapshot_has_their_producers(log: Log) ->
     assert list(log.segments) == [20]
     disk.crash_process()
     assert len(open_log(disk).producers) == 10
+
+
+@pytest.mark.parametrize("full", [False, True])
+def test_a_snapshot_that_was_given_up_is_written_when_its_records_are_deleted(log: Log, full: bool) -> None:
+    disk = log.store.files
+    log.snapshots.give_up()
+    if full:
+        disk.fail("write", names.SNAPSHOT, errno.ENOSPC)
+    log.delete_before(20)
+    assert list(log.segments) == [20]
+    write_pieces(log)
+    disk.crash_process()
+    assert len(open_log(disk).producers) == 10
+
+
+def test_local_retention_on_a_full_disk_removes_the_segments_before_the_last_snapshot(log: Log) -> None:
+    write_pieces(log)
+    log.set_tier("a" * 32)
+    append(log, b"v")
+    settle(log)
+    log.snapshots.give_up()
+    log.configure(replace(log.config, local_retention_bytes=0))
+    log.tier.permit(21)
+    log.store.files.fail("write", names.TEMPORARY, errno.ENOSPC, times=100)
+    log.apply_retention(NOW)
+    assert list(log.segments) == [20, 21]
+    log.store.files.heal()
+    log.apply_retention(NOW)
+    assert list(log.segments) == [21]
+
+
+def test_an_old_snapshot_that_a_power_cut_has_torn_is_no_damage(log: Log) -> None:
+    disk = log.store.files
+    append(log, b"v")
+    settle(log)
+    write_pieces(log)
+    append(log, b"v")
+    settle(log)
+    disk.crash_host("torn", "kept")
+    open_log(disk).close()
+    assert verify(log.store.directory, disk).problems == []

@@ -19,7 +19,7 @@ from logeion.wire.errors import CorruptMessageError, MalformedError, StorageErro
 
 from ..config import LogConfig
 from ..disk.files import Files
-from ..formats import checkpoints, names, txn_index
+from ..formats import checkpoints, names, producer_snapshot, txn_index
 from ..formats import index as indexes
 from ..formats.epochs import EpochCache
 from ..transactions.producers import ProducerStates
@@ -270,6 +270,7 @@ class Verifier:
             return self._report.start_offset
 
     def _check_small_files(self, end: int) -> None:
+        newest = max((name for name in self._log.entries if name.endswith(names.SNAPSHOT)), default="")
         for name, entry in sorted(self._log.entries.items()):
             parts = names.parse(name)
             if parts is not None and parts.kind == names.SNAPSHOT and not parts.state:
@@ -277,8 +278,9 @@ class Verifier:
                 try:
                     ProducerStates.decode_snapshot(data)
                 except MalformedError as error:
-                    # Only a recovery point syncs snapshots, and earlier releases never did.
-                    self._problem(name, -1, str(error), harmless=self._survey.crashed or not any(data))
+                    # Not every snapshot is synced, and a start does not read the older ones.
+                    torn = not any(data) or (name < newest and producer_snapshot.looks_torn(data))
+                    self._problem(name, -1, str(error), harmless=self._survey.crashed or torn)
             elif parts is None and entry.regular and names.looks_like_segment(name) and not names.is_known(name):
                 self._problem(name, -1, "a foreign file: the name is similar to a segment's, but not valid")
         if self._log.size(names.FAILED) >= 0:

@@ -79,6 +79,13 @@ def check(data: bytes) -> None:
         raise MalformedError("the CRC of the producer snapshot is wrong")
 
 
+def looks_torn(data: bytes) -> bool:
+    """Whether a file that fails ``check`` is too short or partly zeros, as after a power cut."""
+    if len(data) < _HEAD.size or len(data) < _HEAD.size + _HEAD.unpack_from(data)[2] * _ENTRY.size:
+        return True
+    return not any(data[:_CRC_FROM]) or not data[-1] or bytes(_ENTRY.size) in data
+
+
 def decode(data: bytes) -> dict[int, Producer]:
     """The states of a snapshot file. Raises like ``check``."""
     check(data)

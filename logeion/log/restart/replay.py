@@ -86,7 +86,9 @@ class ProducerStateManager:
             indexes = [segment.name + suffix for suffix, count in counts.items() if count]
         aborts = self.aborts.prepare_sync(before, offset)
         newest = self.snapshots.keep_for_point(offset)
-        due = [names.stem(at) + names.SNAPSHOT for at in self.snapshots.offsets if before < at < newest or at == newest]
+        due = [
+            names.stem(at) + names.SNAPSHOT for at in self.snapshots.offsets if before <= at < newest or at == newest
+        ]
         snapshots = [name for name in due if store.files.exists(store.path(name))]
         return PointPlan(indexes, aborts + snapshots, indexed, partial(self._note_point, newest))
 

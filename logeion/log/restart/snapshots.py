@@ -109,7 +109,7 @@ class Snapshots:
     def _add(self, offset: int, bases: Container[int]) -> None:
         if offset not in self.offsets:
             insort(self.offsets, offset)
-        kept = (self._synced, self._syncing)
+        kept = (self._synced, self._syncing, self.offsets[-1])
         inner = [other for other in self._inner if other not in bases and other != offset]
         self._inner = [other for other in inner if other in kept] + [offset]
         for other in inner:

@@ -20,6 +20,7 @@ from ..disk.store import is_full
 from ..formats import checkpoints, names
 from ..restart.durability import Durability
 from ..restart.snapshots import Snapshots
+from ..restart.tier import snapshot_at
 from .appender import Appender
 from .state_files import StateFiles
 from .tier import Tier
@@ -94,7 +95,7 @@ class Retention:
             if self._must_roll(config, now_ms):
                 self._roll()
             if (floor := self._next_floor(config, now_ms)) is not None:
-                self._tier.raise_floor(floor, now_ms)
+                self._raise_floor(floor, now_ms)
                 self._watermark.forget_positions()
         self._remove_below_start()
         self.unfinished |= segments.purge(now_ms, config.file_delete_delay_ms)
@@ -139,6 +140,19 @@ class Retention:
         # Only now may the leader epochs go: until here, a power cut brings their records back.
         with contextlib.suppress(StorageError):
             self._move_start(offset)
+
+    def _raise_floor(self, floor: int, now_ms: int) -> None:
+        try:
+            self._tier.raise_floor(floor, now_ms)
+        except StorageError as error:
+            # On a full disk the floor needs a snapshot that exists. A lower floor makes room for the next attempt.
+            segments = self._segments
+            lower = [
+                at for at in self._snapshots.offsets if segments.local_start < at < floor and at in segments.by_base
+            ]
+            if self._durability.failed is not None or not is_full(error) or not lower:
+                raise
+            self._tier.raise_floor(lower[-1], now_ms)
 
     def _next_floor(self, config: LogConfig, now_ms: int) -> int | None:
         """The first segment that local retention keeps; None if it removes nothing."""
@@ -191,9 +205,22 @@ class Retention:
             snapshots, following = self._snapshots, self._segments.by_base.peekitem(1)[0]
             if snapshots.pending and snapshots.newest_up_to(self._segments.end) < following:
                 return  # until the snapshot is written, a start needs this segment for the producers' state
+            if following not in snapshots.offsets:
+                with contextlib.suppress(StorageError):  # a segment that cannot be read must go too
+                    self._restore_snapshot(following)
             self._segments.drop_first()
             snapshots.drop_through(following - 1)
         self.unfinished = True
+
+    def _restore_snapshot(self, base: int) -> None:
+        """Write a snapshot that was given up, while the segment before it is still there."""
+        segments = self._segments
+        data = snapshot_at(segments.store, base, segments.active.modified_ms())
+        self._snapshots.give_up(base, base)
+        try:
+            self._snapshots.write(base, data, segments.by_base)
+        except StorageError:
+            self._snapshots.begin(base, iter([(0, data)]))  # the removal makes room for it
 
     def _removable(self) -> Iterator[Segment]:
         """The first segments wholly below the high watermark, oldest first; the active one only if it is not empty."""

@@ -120,6 +120,10 @@ class Tier:
 
     def _sync_snapshot(self, base: int, snapshot: bytes) -> None:
         store, name = self._segments.store, names.stem(base) + names.SNAPSHOT
+        if not store.files.exists(store.path(name)):
+            store.replace(name, snapshot, durable=True)
+            self._sync_names()
+            return
         fd = store.open_write(name)
         try:
             store.write(fd, name, [snapshot], 0)

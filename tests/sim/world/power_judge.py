@@ -82,6 +82,4 @@ class PowerJudge:
         promised = world.settings.flush == "ack" and not world.settings.unclean
         if promised and end < truth.end and world.judge.is_member(process.host, truth):
             return f"{truth.describe()} ends at {end}"
-        # Older snapshots are never synced. A torn one stays until a start tries to read it.
-        problems = [problem for problem in problems if not problem.path.endswith(".snapshot")]
         return "; ".join(f"{problem.path}: {problem.what}" for problem in problems)
