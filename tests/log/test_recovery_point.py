@@ -155,3 +155,16 @@ def test_an_abort_survives_a_failed_sync_of_its_index_and_a_process_crash(rolls:
     evicted.data[:] = bytes(len(evicted.data))
     settle(log := leader(disk))
     assert committed(log) == [2]
+
+
+def test_an_abort_survives_a_failed_sync_of_its_index_whose_pages_are_dropped() -> None:
+    log = leader(disk := MemoryDisk())
+    assert [write(log, 1), end(log, 1, False), write(log, -1), log.sync()] == [0, 1, 2, 3]
+    log.roll()
+    disk.fail("sync", names.TXN_INDEX, errno.EIO)
+    (handle := log.sync_handle()).run()
+    evicted = disk.names[log.store.path(names.stem(0) + names.TXN_INDEX)]
+    written, evicted.data[:] = bytes(evicted.data), bytes(len(evicted.data))
+    with pytest.raises(StorageError):
+        log.note_synced(handle)
+    assert any(written) and evicted.data == written

@@ -152,6 +152,7 @@ class Durability:
         _, offset, plan = self._next_point
         self._next_point = None
         if handle.point_error is not None:
+            plan.failed()
             raise handle.point_error
         self._store.rename(NEXT_POINT, names.RECOVERY_POINT)
         self.recovery_point = offset
@@ -190,6 +191,8 @@ class Durability:
                 except StorageError as error:
                     if name in plan.indexes:
                         self.fail_sync(error)
+                    else:
+                        plan.failed()
                     raise
         if has_aborts:
             store.sync_names()

@@ -12,11 +12,12 @@ class PointPlan(NamedTuple):
     """Sync these files and the directory, then write the recovery point with ``indexed``, then call ``done``.
 
     A failed sync of one of the ``indexes`` fences the log: a later sync would succeed without the lost pages.
-    The ``others`` are producer snapshots and indexes of aborted transactions. Their failure only stops this point.
-    A plan may be given up at any time, and must be after a truncation.
+    The ``others`` are producer snapshots and indexes of aborted transactions. Their failure only stops this point:
+    call ``failed``. A plan may be given up at any time, and must be after a truncation.
     """
 
     indexes: list[str]
     others: list[str]
     indexed: Indexed
     done: Callable[[], None]
+    failed: Callable[[], None]

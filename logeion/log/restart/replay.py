@@ -90,7 +90,9 @@ class ProducerStateManager:
             names.stem(at) + names.SNAPSHOT for at in self.snapshots.offsets if before <= at < newest or at == newest
         ]
         snapshots = [name for name in due if store.files.exists(store.path(name))]
-        return PointPlan(indexes, aborts + snapshots, indexed, partial(self._note_point, newest))
+        return PointPlan(
+            indexes, aborts + snapshots, indexed, partial(self._note_point, newest), self.aborts.note_sync_failed
+        )
 
     def _note_point(self, snapshot: int) -> None:
         self.aborts.note_synced()

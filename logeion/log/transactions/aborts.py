@@ -76,8 +76,7 @@ class Aborts:
         syncing: dict[Segment, bytes] = {}
         for segment in self._from(start - 1):
             if segment.abort_count is not None and segment.base < end:
-                known = self._syncing.get(segment, b"")
-                syncing[segment] = known + _read(segment, segment.abort_count * ENTRY.size - len(known), len(known))
+                syncing[segment] = _all_entries(segment, self._syncing.get(segment, b""))
                 if self._in_doubt:
                     self._write(segment, 0, syncing[segment])
         self._in_doubt, self._syncing = True, syncing
@@ -86,6 +85,12 @@ class Aborts:
     def note_synced(self) -> None:
         """The indexes of the last ``prepare_sync`` are on the device."""
         self._in_doubt, self._syncing = False, {}
+
+    def note_sync_failed(self) -> None:
+        """Write the entries of the last ``prepare_sync`` again: the kernel may drop pages that it could not write."""
+        for segment, known in self._syncing.items():
+            if self._segments.get(segment.base) is segment:
+                self._write(segment, 0, _all_entries(segment, known))
 
     def rewrite(self, start: int, aborted: Sequence[Ended]) -> None:
         """Replace all entries from offset ``start`` on by those that a replay of the log has found."""
@@ -127,6 +132,11 @@ class Aborts:
 
 def _read(segment: Segment, size: int, at: int) -> bytes:
     return segment.read(at, size, TXN_INDEX)
+
+
+def _all_entries(segment: Segment, known: bytes) -> bytes:
+    """The whole index, whose beginning is ``known``."""
+    return known + _read(segment, (segment.abort_count or 0) * ENTRY.size - len(known), len(known))
 
 
 def _entry(segment: Segment, number: int) -> Ended:
