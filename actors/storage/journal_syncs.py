@@ -38,9 +38,10 @@ LOOP_WAITS: Final = 4
 # So many logs wait for no further one: their producers can go on while the others append.
 ENOUGH_LOGS: Final = 16
 # The renewals are spread over this share of a journal's size, or of its age. The rest is left for a slow disk.
-RENEWALS_BY = 0.5
-# So many logs are renewed together, so that they share a commit of the file system. A smaller rest comes along.
-RENEWED_TOGETHER = 32
+RENEWALS_BY = 0.75
+# The logs of a group are renewed together, and share a commit of the file system. The journal's syncs queue behind
+# their writes. So there are GROUPS groups, within these sizes. A smaller rest comes along.
+GROUPS, GROUP_MIN, GROUP_MAX = 16, 3, 32
 # A timer may go off so much too early.
 EARLY_S: Final = 0.001
 
@@ -258,7 +259,8 @@ class JournalSyncs:
         self._alarm.set(self._since + share * MAX_AGE_S)
 
     def _group_size(self) -> int:
-        return len(self._to_renew) if len(self._to_renew) < 2 * RENEWED_TOGETHER else RENEWED_TOGETHER
+        size = min(max(len(self._members) // GROUPS, GROUP_MIN), GROUP_MAX)
+        return len(self._to_renew) if len(self._to_renew) < 2 * size else size
 
     def _due_share(self) -> float:
         """At which share of the journal's size or age the next renewals are due, or else its end."""

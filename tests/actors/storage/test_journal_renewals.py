@@ -8,7 +8,7 @@ import random
 import pytest
 
 from logeion.actors.storage import journal_syncs
-from logeion.actors.storage.journal_syncs import MAX_AGE_S, RENEWALS_BY, RENEWED_TOGETHER
+from logeion.actors.storage.journal_syncs import GROUPS, MAX_AGE_S, RENEWALS_BY
 from logeion.actors.storage.shared_syncs import WRITTEN_ALONG
 from logeion.actors.storage.syncer import JOIN_PAUSE_S, MANY_LOGS
 from logeion.log.disk import journal
@@ -59,7 +59,7 @@ def test_no_producer_waits_for_a_segment_at_the_end_of_a_journal(world, monkeypa
 
 
 def test_many_quiet_logs_join_soon_and_are_renewed_group_by_group(world):
-    served = world.serve(4 * RENEWED_TOGETHER)
+    served = world.serve(GROUPS * 8)
     assert len(served) > MANY_LOGS
     for replica in served:
         replica.syncer.allow_journal(True)
@@ -70,7 +70,7 @@ def test_many_quiet_logs_join_soon_and_are_renewed_group_by_group(world):
     for _ in range(5):
         stored.append(sum(replica.log.durability.stored_end == 3 for replica in served))
         wait(world, MAX_AGE_S * RENEWALS_BY / 4)
-    assert stored == [number * RENEWED_TOGETHER for number in range(5)]
+    assert stored == [number * len(served) // 4 for number in range(5)]
 
 
 def test_a_few_large_appends_do_not_write_the_files_of_many_logs_in_the_journal(world):
@@ -112,7 +112,7 @@ def test_a_disk_that_does_not_keep_up_gets_no_third_journal(world):
 def test_a_disk_that_has_filled_up_gets_no_next_journal(world):
     replica = renewing(world)
     world.disk.capacity = 8 << 20
-    wait(world, MAX_AGE_S * RENEWALS_BY)
+    wait(world, MAX_AGE_S * (1 - RENEWALS_BY))
     produce(world, [replica])
     assert links(world.disk) == [] and replica.ends[-1] == JOINED + 2
 
@@ -120,7 +120,7 @@ def test_a_disk_that_has_filled_up_gets_no_next_journal(world):
 def test_no_entry_passes_a_sync_that_has_other_new_names(world):
     (replica,) = joined(world, 1)
     replica.log.store.replace("leader-epoch-checkpoint", replica.log.epochs.encode(), durable=False)
-    world.system.loop.pass_time(MAX_AGE_S * RENEWALS_BY)
+    world.system.loop.pass_time(MAX_AGE_S * (1 - RENEWALS_BY))
     assert not is_acknowledged_without_a_thread(world, replica)
     world.go_on()
     assert replica.ends[-1] == JOINED + 1 and len(links(world.disk)) == 2
@@ -156,7 +156,7 @@ def test_an_actor_ends_only_after_both_its_renewal_and_its_entry(world):
 def test_a_power_cut_loses_no_acknowledged_record_in_any_order_of_syncs(world, monkeypatch, seed):
     monkeypatch.setattr(journal, "STEP_BYTES", 256)
     monkeypatch.setattr(journal, "FULL_BYTES", 1024)
-    monkeypatch.setattr(journal_syncs, "RENEWED_TOGETHER", 1)
+    monkeypatch.setattr(journal_syncs, "GROUP_MAX", 1)
     chance, served, suspended = random.Random(seed), joined(world, 3), set()
     loop, given = world.system.loop, world.system.pool.given
     weights = {"small": 30, "thread": 30, "time": 4, "large": 1, "roll": 1, "suspend": 2, "cut": 6}

@@ -36,5 +36,5 @@ def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
         found += [(durability, "CHECKPOINT_BYTES", size), (durability, "SAVE_BYTES", size // 4)]
         found += [(snapshots, "CHECKPOINT_BATCHES", 8), (producer_snapshot, "PIECE_PRODUCERS", 1)]
     if settings.journal_s:
-        found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "RENEWED_TOGETHER", 1)]
+        found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "GROUP_MAX", 1)]
     return found
