@@ -98,7 +98,7 @@ class Member:
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
         self._handling: int | None = None  # the index in its batch of the record that the handler has
-        self._has_handled = False  # whether the handler has had a record of this batch
+        self._may_blame_record = False  # whether a record that the handler has had may be the cause of an error
         # By partition, the stored offset from which this member has read on without a gap.
         self._read_from: dict[TopicPartition, int] = {}
         self._owned: frozenset[TopicPartition] = frozenset()  # unlike ``assignment``, only between the callbacks
@@ -281,7 +281,7 @@ class Member:
 
     def _apply_good(self, sql: Sql, records: list[Record[Any, Any]], ends: dict[TopicPartition, int]) -> bool:
         """Like ``_apply``. If a record fails, commits those before it, and names it in the error."""
-        self._handling, self._has_handled = None, False
+        self._handling, self._may_blame_record = None, False
         try:
             return self._apply(sql, records, ends)
         except (TransactionEndedError, HandlerNotRunError):
@@ -297,7 +297,7 @@ class Member:
             if bad == 0:
                 error.add_note(self._how_to_skip(records[0].topic, records[0].partition, records[0].offset))
             return
-        if not self._has_handled:
+        if not self._may_blame_record:
             return  # one of our own statements has failed, and no record is to blame
         if len(records) == 1:
             bad = 0
@@ -354,15 +354,17 @@ class Member:
                         if not applied[tp].add(event):
                             repeats.setdefault(tp, []).append(record.offset)
                             continue
-                    self._handling, self._has_handled = index, True
+                    self._handling, self._may_blame_record = index, True
                     _check_has_run(self._handler(record, sql.connection))
                     self._handling = None
+            has_handled, self._may_blame_record = self._may_blame_record, False
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.
             for tp, end in ends.items():
                 if end > stored[tp]:
                     sql.run(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
             for tp, now in published_ms.items():
                 applied[tp].forget(now, 2 * self._most + 300)
+            self._may_blame_record = has_handled  # a deferred constraint fails at the commit
         self._read_from |= ends
         if records:
             self._pace.applied(clock.now())

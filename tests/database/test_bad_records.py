@@ -197,3 +197,15 @@ def test_no_record_is_blamed_for_a_missing_table_of_ours(db, consume, topic, log
     db.ask("DROP TABLE logeion_applied")
     error = consume().exception(60)
     assert "logeion_applied" in str(error) and not hasattr(error, "__notes__")
+
+
+@on("sqlite")
+def test_no_record_is_blamed_if_its_offset_cannot_be_stored(db, consume, topic, logeion_client):
+    save(db, topic, "a:0", "a:1")
+    run_relay(logeion_client, db, until="end")
+    db.ask(
+        "CREATE TRIGGER deny BEFORE UPDATE ON logeion_offsets WHEN NEW.next_offset > 0 "
+        "BEGIN SELECT RAISE(ABORT, 'denied'); END"
+    )
+    error = consume().exception(60)
+    assert "denied" in str(error) and not hasattr(error, "__notes__") and db.done() == []
