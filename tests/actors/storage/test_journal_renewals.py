@@ -120,7 +120,7 @@ def test_a_disk_that_has_filled_up_gets_no_next_journal(world):
 def test_no_entry_passes_a_sync_that_has_other_new_names(world):
     (replica,) = joined(world, 1)
     replica.log.store.replace("leader-epoch-checkpoint", replica.log.epochs.encode(), durable=False)
-    world.system.loop.pass_time(MAX_AGE_S * (1 - RENEWALS_BY))
+    world.system.loop.pass_time(MAX_AGE_S * RENEWALS_BY)
     assert not is_acknowledged_without_a_thread(world, replica)
     world.go_on()
     assert replica.ends[-1] == JOINED + 1 and len(links(world.disk)) == 2
