@@ -131,6 +131,8 @@ def tls_context(settings: Mapping[str, Any]) -> ssl.SSLContext:
         context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     if settings.get("ssl_min_version") == "TLSv1.3":
         context.minimum_version = ssl.TLSVersion.TLSv1_3
+    elif context.minimum_version < ssl.TLSVersion.TLSv1_2:  # Debian's Python sets no minimum
+        context.minimum_version = ssl.TLSVersion.TLSv1_2
     if settings.get("ssl_keyfile") and not settings.get("ssl_certfile"):
         raise ConfigError("ssl_keyfile needs ssl_certfile: name the certificate of this key")
     if not settings.get("ssl_cafile") and not settings.get("ssl_cadata"):
