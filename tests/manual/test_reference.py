@@ -126,7 +126,9 @@ def test_every_command_and_flag_is_there() -> None:
 
 def test_every_setting_is_there() -> None:
     of_nodes = {line.split()[0] for line in output("config", "show", "--origin").splitlines()[1:] if line}
-    assert set(rows(PAGES["settings.md"])) == of_nodes.union(*TABLES.values())
+    ours, _, kafkas = PAGES["settings.md"].partition("## Kafka's broker settings")
+    assert "log.retention.minutes" in rows(kafkas)
+    assert set(rows(ours)) == of_nodes.union(*TABLES.values())
     kinds = [kind for name, kind in vars(settings).items() if name.endswith("Settings")]
     assert set(rows(PAGES["client-options.md"])) == set(settings.ABSENT).union(*(k.__optional_keys__ for k in kinds))
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.storage.journal_syncs import ENOUGH_LOGS, MAX_AGE_S, PAUSE_S
+from logeion.actors.storage.journal_syncs import ENOUGH_LOGS, MAX_AGE_S, PAUSE_S, RENEWALS_BY
 from logeion.actors.storage.sync_pace import LATE_S
 from logeion.actors.storage.syncer import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.log.checks.dump import dump
@@ -129,7 +129,7 @@ def test_a_full_journal_goes_once_all_its_logs_are_synced_also_idle_ones(world):
     busy, idle, never = joined(world, 3)
     produce(world, [idle])
     first = world.disk.names[links(world.disk)[0]]
-    produce(world, [busy], bytes(30_000), times=journal.FULL_BYTES * 3 // 2 // 30_000 + 5)
+    produce(world, [busy], bytes(30_000), times=int(journal.FULL_BYTES * (1 + RENEWALS_BY)) // 30_000 + 5)
     assert len(first.data) <= journal.FULL_BYTES + journal.STEP_BYTES
     assert first not in world.disk.names.values()
     # No actor is told of a sync that it has not asked for.
@@ -152,7 +152,7 @@ def test_deleted_records_leave_the_journal_within_a_minute_and_the_others_stay_d
     world.system.loop.run()
     assert other.syncer.runs == syncing and any(b"secret" in file.data for file in world.disk.names.values())
     world.system.loop.pass_time(LATE_S / 2)
-    wait(world, MAX_AGE_S / 2 + 1)
+    wait(world, MAX_AGE_S * RENEWALS_BY + 1)
     assert world.system.loop.time() < 60 and not any(b"secret" in file.data for file in world.disk.names.values())
     assert records_of(reopen(after_power_cut(world), other))[JOINED] == b"stays"
 

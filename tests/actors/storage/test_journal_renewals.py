@@ -42,7 +42,7 @@ def journals_with_entries(world):
     return len({id(file) for path in links(world.disk) if (file := world.disk.names[path]).data})
 
 
-@pytest.mark.parametrize(("size", "pause_s"), [(1, 2.5), (2_000, 0)], ids=["old", "full"])
+@pytest.mark.parametrize(("size", "pause_s"), [(1, 3.0), (2_000, 0)], ids=["old", "full"])
 def test_no_producer_waits_for_a_segment_at_the_end_of_a_journal(world, monkeypatch, size, pause_s):
     monkeypatch.setattr(journal, "STEP_BYTES", 1024)
     monkeypatch.setattr(journal, "FULL_BYTES", 40_000)
@@ -90,7 +90,7 @@ def test_an_idle_log_is_left_without_a_link(world):
 
 def test_the_next_journal_gets_no_entry_before_its_link_is_durable(world):
     replica = renewing(world)
-    world.system.loop.pass_time(MAX_AGE_S * RENEWALS_BY)
+    world.system.loop.pass_time(MAX_AGE_S * (1 - RENEWALS_BY))
     assert not is_acknowledged_without_a_thread(world, replica)
     world.go_on()
     assert is_acknowledged_without_a_thread(world, replica)
@@ -100,9 +100,9 @@ def test_the_next_journal_gets_no_entry_before_its_link_is_durable(world):
 def test_a_disk_that_does_not_keep_up_gets_no_third_journal(world):
     replica = renewing(world)
     assert is_acknowledged_without_a_thread(world, replica)
-    wait(world, MAX_AGE_S * RENEWALS_BY)
-    for acknowledged in (True, False):
-        world.system.loop.pass_time(MAX_AGE_S * RENEWALS_BY)
+    wait(world, MAX_AGE_S * (1 - RENEWALS_BY))
+    for share, acknowledged in (RENEWALS_BY, True), (1 - RENEWALS_BY, False):
+        world.system.loop.pass_time(MAX_AGE_S * share)
         assert is_acknowledged_without_a_thread(world, replica) == acknowledged
         assert journals_with_entries(world) == 2
     world.go_on()
