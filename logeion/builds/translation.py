@@ -5,6 +5,7 @@ from __future__ import annotations
 import gc
 import importlib.util
 import json
+import re
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -23,6 +24,8 @@ ignore_errors = True
 [mypy-{modules}]
 ignore_errors = False
 """
+# How mypyc keeps a freed generator or closure for reuse: it fills the class's slot, and then clears the attributes.
+_KEPT = re.compile(r"if \((\w+_free_instance) == NULL\) \{\s+\1 = self;(.*?)return;", re.DOTALL)
 
 
 def plugin(version: str) -> type:
@@ -44,6 +47,18 @@ def plugin(version: str) -> type:
     return Structs
 
 
+def clear_before_reuse(source: str) -> str:
+    """This C file, changed so that a freed object is cleared before it is offered for reuse.
+
+    Clearing may run other code, such as the end of a dropped generator's ``with``. Another thread could then take the
+    object, and would lose its attributes while it uses them.
+    """
+    changed, count = _KEPT.subn(r"if (\1 == NULL) {\2if (\1 == NULL) { \1 = self; return; }", source)
+    if count != source.count("_free_instance = self;"):
+        raise builds.BuildError("mypyc reuses freed objects in an unknown way")
+    return changed
+
+
 def main() -> None:
     gc.disable()  # this process frees little before its end
     from mypyc.build import mypycify
@@ -56,6 +71,8 @@ def main() -> None:
     files = [module.replace(".", "/") + ".py" for module in modules]
     group = builds.LIBRARY.removesuffix("__mypyc")
     extensions = mypycify(["--config-file=mypy.ini", *files], multi_file=True, group_name=group, target_dir="c")
+    for path in Path("c").rglob("__native*.c"):
+        path.write_text(clear_before_reuse(path.read_text(encoding="utf-8")), encoding="utf-8")
     sources = {extension.name: extension.sources for extension in extensions}
     includes = [*extensions[0].include_dirs, f"c/logeion/{builds.FOLDER}"]
     Path("extensions.json").write_text(json.dumps({"sources": sources, "includes": includes}))

@@ -717,3 +717,24 @@ def test_a_follower_keeps_no_memory_for_each_batch(tmp_path: Path) -> None:
         log.advance_high_watermark(log.append_fetched(memoryview(offset.to_bytes(8) + rest), now_ms=NOW))
     assert sys.getallocatedblocks() - before < 1_000
     log.close()
+
+
+def test_a_walk_may_begin_while_a_dropped_one_closes_its_file(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Other threads run at that moment. The compiled build must not give them the dropped generator yet."""
+    log = open_log(disk := MemoryDisk())
+    log.become_leader(0)
+    append(log, b"a")
+    append(log, b"b")
+    log.roll()
+    log.sync()
+    closed, others = log.segments[0], []
+
+    def close(fd: int) -> None:
+        monkeypatch.undo()
+        disk.close(fd)
+        others.append(closed.walk(0))
+        next(others[0])
+
+    monkeypatch.setattr(disk, "close", close)
+    next(closed.walk(0))
+    assert [header.base_offset for _, header in others[0]] == [1]
