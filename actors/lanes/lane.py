@@ -287,7 +287,7 @@ class Lane(Asker):
         if taps.on and not taps.heard(self, number, message, frame, released):
             return
         if number >= 0:
-            if not self._scope.is_held():
+            if self._scope.held is None:
                 self._scope.call4(self.on_message, self, number, message, frame)
             elif isinstance(message, Ping) and self._scope.waits_for_disk():
                 self.reply(number, Pong())

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import deque
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -13,11 +14,11 @@ class Scope:
     There is a method for each number of arguments that the hot path has, because ``*arguments`` is slow.
     """
 
-    __slots__ = ()
+    __slots__ = ("held",)
 
-    def is_held(self) -> bool:
-        """Whether calls have to wait, because the actor is paused or suspended."""
-        return False
+    def __init__(self) -> None:
+        # The callbacks that wait while the actor is paused or suspended; otherwise None.
+        self.held: deque[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
 
     def waits_for_disk(self) -> bool:
         """Whether the actor is suspended for a disk job, and so must not be killed as hung."""

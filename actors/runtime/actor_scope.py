@@ -7,7 +7,6 @@ So code that is no coroutine must name its loop.
 from __future__ import annotations
 
 from asyncio import AbstractEventLoop, _get_running_loop, _set_running_loop
-from collections import deque
 from collections.abc import Callable
 from time import monotonic
 from typing import Any
@@ -20,17 +19,16 @@ from .actor_exit import ActorExit
 class ActorScope(Scope):
     """``on_exit`` gets the status if the actor ends itself, and ``on_error`` an uncaught exception."""
 
-    __slots__ = ("_loop", "_on_error", "_on_exit", "ended", "held", "job_is_alive", "worked_before_s", "worked_s")
+    __slots__ = ("_loop", "_on_error", "_on_exit", "ended", "job_is_alive", "worked_before_s", "worked_s")
 
     def __init__(
         self, loop: AbstractEventLoop, on_exit: Callable[[int], object], on_error: Callable[[BaseException], object]
     ) -> None:
+        super().__init__()
         self.ended: bool = False
         # How long the actor's code has run since the worker last measured its load, and how long before.
         self.worked_s: float = 0.0
         self.worked_before_s: float = 0.0
-        # The callbacks that wait while the actor is paused; None if the actor is not paused.
-        self.held: deque[tuple[Callable[..., object], tuple[Any, ...]]] | None = None
         # Set while the actor is suspended.
         self.job_is_alive: Callable[[], bool] | None = None
         self._loop: AbstractEventLoop | None = loop
@@ -55,9 +53,6 @@ class ActorScope(Scope):
             self._caught(error)
         finally:
             self._leave(before, began)
-
-    def is_held(self) -> bool:
-        return self.held is not None
 
     def waits_for_disk(self) -> bool:
         return self.job_is_alive is not None and self.job_is_alive()

@@ -24,6 +24,7 @@ class SimResident(Scope):
     """What the worker has of an actor in it."""
 
     serves = True
+    held = None
 
     def __init__(self, worker: WorkerProcess, spec: ActorSpec) -> None:
         assert worker.on is not None
