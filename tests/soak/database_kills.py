@@ -30,6 +30,7 @@ import psutil
 
 import logeion
 from docs.examples import likes_database as likes
+from logeion.client.database.sql import MYSQL_DELETE
 from tests.harness import databases
 from tests.harness.broker import Broker, running_broker
 from tests.harness.polling import until
@@ -124,6 +125,8 @@ class Likes(Workload):
             self._kill(victim)
         else:
             table, statement = WORST[victim]
+            if statement == "DELETE" and self.server.kind != "postgresql":
+                statement = MYSQL_DELETE
             with contextlib.closing(likes.connect(self.url)) as locker:
                 likes.run(locker, "SET TRANSACTION ISOLATION LEVEL READ COMMITTED")  # MariaDB would lock the gaps
 
