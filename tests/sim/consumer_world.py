@@ -38,7 +38,12 @@ from logeion.client.errors import ClosedError
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
 from logeion.wire import apis
-from logeion.wire.errors import CoordinatorLoadInProgressError, IllegalGenerationError, RebalanceInProgressError
+from logeion.wire.errors import (
+    CoordinatorLoadInProgressError,
+    IllegalGenerationError,
+    RebalanceInProgressError,
+    UnknownMemberIdError,
+)
 from tests.client.fakes import FakeCluster
 from tests.sim.world.client_loop import _Future, _Task
 from tests.sim.world.engine import Violated
@@ -118,8 +123,10 @@ class Network(FakeCluster):
         super().__init__(a=PARTITIONS)
         self.world, self.logs, self.committed = world, world.log.logs, world.log.committed
         self._lines: dict[str, asyncio.Lock] = {}
+        self.left = False  # whether the request to leave the group is sent
 
     async def call(self, api_key: int, body: Any, *, purpose: str = "", **options: Any) -> Any:
+        self.left |= api_key == 13 or (api_key == 68 and body.member_epoch < 0)
         task = asyncio.create_task(self._serve(api_key, body, purpose))
         await asyncio.wait([task])
         return task.result()
@@ -197,8 +204,9 @@ class Program:
             self.automatic = self.commits_in_callbacks = False
         self.revocations = 0
         self.paused = False
+        self.network = Network(world)
         self.consumer: Subscriber[Any, Any] = Subscriber(
-            Network(world),
+            self.network,
             typed([Topic("a", value=int, on_decode_error=world.policy) if world.policy else "a"]),
             group_id="g",
             auto_offset_reset="earliest",
@@ -268,7 +276,9 @@ class Program:
             if earlier:
                 await self.process()
                 self.world.worked.update(places_of(earlier))
-                with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError):
+                # A close by another task waits for earlier commits. The coordinator refuses one after the leave.
+                too_late = [UnknownMemberIdError] if self.consumer.closing.begun and self.network.left else []
+                with contextlib.suppress(IllegalGenerationError, RebalanceInProgressError, *too_late):
                     await earlier.commit()
                     if self.revocations == then and not self.consumer.closing.begun:
                         self.world.check_committed(places_of(earlier), "their batch's commit")

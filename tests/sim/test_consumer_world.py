@@ -10,6 +10,7 @@ from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer.controls import Controls
 from logeion.client.consumer.member import Member
 from logeion.client.progress import Progress
+from logeion.wire.errors import UnknownMemberIdError
 from tests.sim.consumer_world import POLICIES, Violated, run_seed
 
 
@@ -20,6 +21,22 @@ def test_no_seed_skips_or_repeats_a_record():
 
 def test_a_partition_that_came_and_went_during_a_callback_reaches_its_next_owner():
     run_seed(1064)
+
+
+@pytest.mark.parametrize("seed", [642, 794, 1006])
+def test_a_commit_after_close_has_left_the_group_is_refused_and_skips_no_record(seed, monkeypatch):
+    commit, refused = Member.commit, []
+
+    async def watched(member, *arguments, **options):
+        try:
+            await commit(member, *arguments, **options)
+        except UnknownMemberIdError:
+            refused.append(member)
+            raise
+
+    monkeypatch.setattr(Member, "commit", watched)
+    run_seed(seed)
+    assert len(refused) == 1
 
 
 async def commit_only_if_stable(member):
