@@ -85,7 +85,7 @@ class Consumer:
         self._positions: dict[TopicPartition, Position] = {}
         self.endless = False  # True: more partitions may be assigned later, so reading never finishes
         self.ends: dict[TopicPartition, int] | None = None  # if set, where every partition stops; 0 if it is not named
-        self.drops = 0  # how often a Position was dropped or replaced
+        self.drops: int = 0  # how often a Position was dropped or replaced
         self._buffered = 0
         self._fetchers: dict[int, asyncio.Task[None]] = {}
         self._sessions: dict[int, FetchSession] = {}

@@ -13,7 +13,7 @@ from logeion.wire.errors import KafkaError
 from ..errors import ConnectError, ConnectionLostError, DeadlineError, TransactionError
 
 # Deadlocks and serialization failures, in PostgreSQL and in MySQL.
-CONFLICTS = {"40001", "40P01", 1020, 1213}
+CONFLICTS: set[str | int] = {"40001", "40P01", 1020, 1213}
 # Prefixes of SQLSTATEs.
 POSTGRESQL = (
     *("08", "25P03", "25P04", "28", "57"),  # the connection is lost or refused, or a timeout has passed

@@ -27,7 +27,9 @@ DIALECTS = {
 }
 OUTAGE_S, RECOVERED_S = 60.0, 5.0
 PARAMETERS_MAX = 500  # SQLite before 3.32 takes 999
-NO_TABLE, NO_SAVEPOINT = {"42P01", 1146}, {"3B001", 1305}  # in PostgreSQL and in MySQL
+# Error codes, in PostgreSQL and in MySQL.
+NO_TABLE: set[str | int] = {"42P01", 1146}
+NO_SAVEPOINT: set[str | int] = {"3B001", 1305}
 # For a join with a list of keys, which sql_safe_updates takes for a scan. The comments are MariaDB's and MySQL's.
 MYSQL_DELETE = "/*M! SET STATEMENT sql_safe_updates = 0 FOR */ DELETE /*+ SET_VAR(sql_safe_updates = 0) */"
 log: logging.Logger = logging.getLogger("logeion.database")
