@@ -11,6 +11,7 @@ import codecs
 import difflib
 import functools
 import ipaddress
+import os
 import re
 import sys
 import typing
@@ -29,6 +30,7 @@ from logeion.wire.errors import ConfigError
 from ..kinds import KINDS
 from . import as_typed, hints
 from .listeners import Listener, ListenersSection, SaslSection, TlsSection
+from .memory import AMPLE, MemoryBudget
 from .section import INT_MAX, Bytes, Count, Milliseconds, NodeId, Port, Section
 from .tiering import TieringSection
 
@@ -60,6 +62,10 @@ class NodeSection(Section, frozen=True, kw_only=True):
     workers: Annotated[int, Meta(ge=0, le=1000)] = 0
     """How many processes the node's partitions, replicas and groups share. 0: one less than there are cores, and at
     least one, within a container's limits. With 1000, each of the first thousand actors has its own process."""
+    memory_bytes: Annotated[int, Meta(ge=0, le=2**50)] = 0
+    """The node's memory budget. Requests in flight, fetches from the disk, caches and compaction get shares of it. 0:
+    the memory limit of the container or service, else the machine's memory. The nodes of ``logeion up -n`` divide
+    that."""
     spares: Annotated[int, Meta(ge=-1, le=64)] = -1
     """Accepted for older files; has no effect."""
     hung_ms: Milliseconds = 2_000
@@ -181,8 +187,9 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     """The largest request (Kafka's ``socket.request.max.bytes``)."""
     first_frame_bytes: Bytes = 16_384
     """Has no effect, but must not be above ``frame_bytes``."""
-    in_flight_bytes: Bytes = 134_217_728
-    """A connection is not read while it has more than this many bytes in flight."""
+    in_flight_bytes: Annotated[int, Meta(ge=0, le=2**40)] = 0
+    """A connection is not read while it has more than this many bytes in flight. 0: a quarter of its Gateway's share of
+    ``node.memory_bytes`` for requests, at most 128 MiB. A value above that share raises the share."""
     in_flight_requests: Count = 1_000
     """A connection is not read while it has this many unanswered requests."""
     connections: Count = 10_000
@@ -410,6 +417,17 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         default = 1 if this_host.PORTABLE else max(1, min(most, (cores // nodes + 1) // 3))
         node = msgspec.structs.replace(self.node, gateways=self.node.gateways or default)
         return msgspec.structs.replace(self, node=node)
+
+    def with_memory(self, nodes: int = 1) -> Config:
+        """The same settings with a memory budget, for one of so many nodes on this host."""
+        machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+        default = min(this_host.allowance()[1] or machine, machine) // nodes
+        node = msgspec.structs.replace(self.node, memory_bytes=self.node.memory_bytes or default)
+        return msgspec.structs.replace(self, node=node)
+
+    def memory(self) -> MemoryBudget:
+        """The node's memory budget."""
+        return MemoryBudget(self.node.memory_bytes or AMPLE, self.node.gateways or 1, self.limits.in_flight_bytes)
 
     def starts(self, cores: int) -> int:
         """How many actors may be starting at the same time."""

@@ -298,7 +298,7 @@ class Command:
             node=node,
             incarnation=time.time_ns(),
             data_dir=str(self.directory),
-            config=self.config.with_gateways().encode(),
+            config=self.config.with_gateways().with_memory().encode(),
         )
         return self._root.start(Supervisor, spec)
 

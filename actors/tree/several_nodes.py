@@ -157,7 +157,7 @@ def plan(base: Config, directory: Path, count: int, ports: Ports, options: Optio
             raise StartError(
                 str(error), f"remove {secret}: the next start creates a new secret for all nodes"
             ) from error
-        configs.append(config.with_gateways(count))
+        configs.append(config.with_gateways(count).with_memory(count))
     return configs
 
 

@@ -227,7 +227,7 @@ class Connection(Responder):
         self._unstarted = 0
         self._in_flight = 0
         self._frame_max = limits.frame_bytes
-        self._bytes_max = limits.in_flight_bytes
+        self._bytes_max = cluster.config.memory().requests_of_connection
         self._requests_max = limits.in_flight_requests
         self._task: asyncio.Task[None] | None = None
         # The task that encodes the next response, if that is large.

@@ -1,0 +1,58 @@
+"""A node's memory budget, and its shares. Pure.
+
+The shares add up to less than half of the budget. The rest is for the processes themselves, their partitions and
+groups, and the page cache. Most shares have a ceiling, above which more memory would gain nothing.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+MIB = 1024 * 1024
+# The budget of settings that no command has fitted to a host, as in the simulator.
+AMPLE = 2**40
+
+
+@dataclass(frozen=True)
+class MemoryBudget:
+    """The ``total`` bytes of a node with so many Gateways. ``in_flight_bytes`` is the setting; 0 if it is not set."""
+
+    total: int = AMPLE
+    gateways: int = 1
+    in_flight_bytes: int = 0
+
+    @property
+    def requests(self) -> int:
+        """The bytes of all requests in flight in one Gateway."""
+        return max(min(self._of_gateway(8), 512 * MIB), self.in_flight_bytes)
+
+    @property
+    def requests_of_connection(self) -> int:
+        """The bytes of one connection's requests in flight. The connection leaves room for others."""
+        return self.in_flight_bytes or self.requests // 4
+
+    @property
+    def loaded_fetches(self) -> int:
+        """The bytes that one Gateway has read from the disk for fetches, and has not sent yet."""
+        return self._of_gateway(8)
+
+    @property
+    def fetch_response(self) -> int:
+        """The bytes of records in one response. The ceiling is the default of a Kafka broker's ``fetch.max.bytes``."""
+        return min(self.loaded_fetches // 4, 55 * MIB)
+
+    @property
+    def tails(self) -> int:
+        """The bytes of one Gateway's cache of the newest batches."""
+        return min(self._of_gateway(64), 16 * MIB)
+
+    def free_buffers(self, workers: int) -> int:
+        """The bytes of unused buffers that each Gateway and each of so many workers keeps."""
+        return min(self.total // 16 // (self.gateways + workers), 32 * MIB)
+
+    def compaction(self, workers: int) -> int:
+        """The bytes of the map of keys in each of so many workers."""
+        return self.total // 16 // workers
+
+    def _of_gateway(self, divisor: int) -> int:
+        return max(self.total // divisor // self.gateways, MIB)
