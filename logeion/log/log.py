@@ -166,8 +166,8 @@ class Log:
         had_marker = store.files.exists(store.path(names.CLEAN_SHUTDOWN))
         if store.read(names.EPOCHS, 1 << 24) != self.epochs.encode():
             self.state.write_epochs()
-        if opened.found.log_start > self.end_offset:
-            self.reset(opened.found.log_start)
+        with self._cutting():
+            self._truncation.finish_reset(opened.found.log_start, self._now_ms)
         if failure is not None:
             # A marker that a power cut has torn does not say which records were acknowledged, so all of them stay.
             if failure.boot_id and failure.synced_end < self.end_offset:
@@ -328,9 +328,6 @@ class Log:
             # A log without records may start in the middle of a batch. The leader sends the whole batch.
             if not may_sync:
                 raise SyncNeededError
-            if self.size:
-                # Deleted records go before the start falls. Otherwise a crash in between would bring them back.
-                self.reset(start)
             self.reset(headers[0][1].base_offset)
         self._appender.append_fetched(whole, headers, latest, self.config, now_ms, may_sync)
         if start > self.start_offset:

@@ -29,6 +29,8 @@ RECOVERY_POINT = "recovery-point-checkpoint"
 ROLLED = "rolled"
 CLEAN_SHUTDOWN = ".kafka_cleanshutdown"
 LOG_START = "log-start-offset-checkpoint"
+# Exists while a reset lowers the log start. It has the new start, in the format of ``synced-end``.
+LOWER_START = "lower-log-start"
 CLEANER = "cleaner-offset-checkpoint"
 STATE = "partition-state"
 SYNCED_END = "synced-end"
@@ -52,6 +54,7 @@ SINGLE = frozenset(
         ROLLED,
         CLEAN_SHUTDOWN,
         LOG_START,
+        LOWER_START,
         CLEANER,
         STATE,
         SYNCED_END,

@@ -93,7 +93,7 @@ def is_young(files: Files, directory: str) -> bool:
             return False
     except (OSError, StorageError):
         return False
-    history = (names.CLEAN_SHUTDOWN, names.ROLLED, names.LOG_START, names.TIER)
+    history = (names.CLEAN_SHUTDOWN, names.ROLLED, names.LOG_START, names.LOWER_START, names.TIER)
     return not any(files.exists(store.path(name)) for name in history)
 
 

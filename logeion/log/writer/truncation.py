@@ -103,21 +103,26 @@ class Truncation:
         self._end_at(segments.start, end, end, now_ms)
 
     def reset(self, offset: int, now_ms: int) -> None:
-        """See ``Log.reset``. The log start is written first: a crash then ends in the same empty log (KAFKA-9491)."""
+        """See ``Log.reset``.
+
+        The log start rises before the segments go (KAFKA-9491), and falls only after the new segment exists. So a crash
+        brings no deleted record back, and leaves no gap before the first segment. The checkpoint of the log start is
+        never above the state file's offset: a start would take that for damage.
+        """
         if self._tier.is_on:
             self.reset_tiered(TierState(log_start=offset, floor=offset), now_ms)
             return
         segments, store, durability = self._segments, self._segments.store, self._durability
         self._links.void()
         durability.lower_saved_end(offset)
-        if offset < segments.start:
-            # The state is lowered first. Otherwise, after a crash in between, a start would find the old, higher log
-            # start and begin the empty log there.
-            segments.set_range(offset, segments.end)
-            self._state.write_lower()
-        elif offset > segments.start:
-            self._state.announce_start(offset)
-        store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
+        start = max(offset, segments.start)
+        # A log that ends below its high watermark would look damaged too.
+        if self._watermark.lower(start) or start > segments.start:
+            self._state.announce_start(start)
+        if offset == start:
+            self._write_start(offset)
+        else:
+            store.replace(names.LOWER_START, checkpoints.encode_synced_end(offset), durable=True)
         durability.write_recovery_point(min(offset, durability.recovery_point))
         store.sync_names()
         segments.outdate()
@@ -125,8 +130,30 @@ class Truncation:
         while segments.by_base:
             self._drop_last()
         segments.begin_anew(offset)
+        if offset < start:
+            store.sync_names()
+            self._write_start(offset)
+            store.sync_names()
         self._end_at(offset, offset, -1, now_ms)
+        if offset < start:
+            store.unlink(names.LOWER_START)
         store.sync_names()
+
+    def finish_reset(self, log_start: int, now_ms: int) -> None:
+        """Complete a reset that a crash has interrupted. ``log_start`` is what recovery has found.
+
+        An empty log must not stay at a start that was about to fall. It has no leader epoch, so no leader would tell it
+        to truncate again, and it would lack the records below that start. A log with records is told again.
+        """
+        segments, store = self._segments, self._segments.store
+        if log_start > segments.end:
+            self.reset(log_start, now_ms)
+        if store.files.exists(store.path(names.LOWER_START)):
+            offset = store.decoded(names.LOWER_START, checkpoints.decode_synced_end)
+            if offset is not None and offset < segments.start == segments.end:
+                self.reset(offset, now_ms)
+            store.unlink(names.LOWER_START)
+            store.sync_names()
 
     def reset_tiered(self, to: TierState, now_ms: int) -> None:
         """Empty a tiered log. The reset counts once its state is saved: after a crash, the next start completes it."""
@@ -161,6 +188,9 @@ class Truncation:
             self._state.write_lower()
         else:
             self._state.write()
+
+    def _write_start(self, offset: int) -> None:
+        self._segments.store.replace(names.LOG_START, checkpoints.encode_offset(offset), durable=True)
 
     def _drop_last(self) -> None:
         self._producer_state.snapshots.drop(self._segments.drop_last().base)

@@ -49,7 +49,11 @@ class Watermark:
 
     def cut(self) -> bool:
         """Come back between the log's start and end, after a truncation or a reset. Returns whether the offset fell."""
-        before, self.offset = self.offset, min(max(self.offset, self._segments.local_start), self._segments.end)
+        return self.lower(self._segments.end)
+
+    def lower(self, end: int) -> bool:
+        """Like ``cut``, for a log that is about to end at ``end``."""
+        before, self.offset = self.offset, min(max(self.offset, self._segments.local_start), end)
         self.forget_positions()
         return self.offset < before
 

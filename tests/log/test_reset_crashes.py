@@ -1,0 +1,105 @@
+"""A crash at any step of a reset leaves a log that a replica opens without a repair."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Iterator
+from itertools import count
+
+import pytest
+
+from logeion.log.config import LogConfig
+from logeion.log.disk.store import DamageError
+from logeion.log.formats import names
+from logeion.log.log import Log
+from logeion.wire.errors import StorageError
+from tests.harness.disk import Crash
+from tests.log.disk import HOST_CRASHES, MemoryDisk
+from tests.log.world import DIRECTORY, NOW, append, records_of
+
+START = 5
+
+
+def replica(disk: MemoryDisk) -> Log:
+    return Log.open(DIRECTORY, LogConfig(), files=disk, now_ms=NOW, replicated=True)
+
+
+def filled(disk: MemoryDisk, base: int, end: int) -> Log:
+    """A log from ``START`` to ``end``, whose first segment begins at ``base``."""
+    log = replica(disk)
+    log.reset(base)
+    log.become_leader(1)
+    for offset in range(base, end):
+        if offset == START + 1:
+            log.roll()
+        append(log, b"old")
+    log.sync()
+    log.advance_high_watermark(end)
+    log.delete_before(START)
+    log.close()
+    return replica(disk)
+
+
+def after_crashes(disk: MemoryDisk) -> Iterator[MemoryDisk]:
+    """What a crash of the process leaves, and each kind of power cut."""
+    yield disk.fork()
+    for crash in HOST_CRASHES:
+        left = disk.fork()
+        left.crash_host(*crash)
+        yield left
+
+
+@pytest.mark.parametrize("offset", [2, 4, START, 6, 9])
+@pytest.mark.parametrize(("base", "end"), [(START, START), (3, 8)], ids=["empty", "with deleted records"])
+def test_a_crash_leaves_a_prefix_of_the_old_log_or_the_new_log(base: int, end: int, offset: int) -> None:
+    seen = set()
+    for steps in count():
+        log = filled(disk := MemoryDisk(), base, end)
+        disk.crash_at, allowed = disk.steps + steps, {(offset, offset)}
+        try:
+            log.reset(offset)
+            done = True
+        except Crash:
+            done = False
+            allowed.add((START, end))
+            allowed |= {(start, cut) for start in (START, max(START, offset)) for cut in range(start + 1, end + 1)}
+        for left in after_crashes(disk):
+            if (image := (left.image(), done)) not in seen:
+                seen.add(image)
+                log = replica(left)
+                assert (log.start_offset, log.end_offset) in allowed, steps
+                assert list(records_of(log)) == list(range(log.start_offset, log.end_offset)), steps
+                assert not left.exists(f"{DIRECTORY}/{names.LOWER_START}")
+        if done:
+            break
+
+
+def test_a_start_that_completes_a_reset_may_crash_too() -> None:
+    log = filled(interrupted := MemoryDisk(), 3, 8)
+    interrupted.fail("create", names.stem(2), errno.EIO)
+    with pytest.raises(StorageError):
+        log.reset(2)
+    interrupted.heal()
+    interrupted.sync_dir(str(DIRECTORY))
+    images = {}
+    for steps in count():
+        disk = interrupted.fork()
+        disk.crash_at = disk.steps + steps
+        try:
+            replica(disk)
+            break
+        except Crash:
+            images |= {left.image(): left for left in after_crashes(disk)}
+    assert {(log.start_offset, log.end_offset) for log in map(replica, images.values())} == {(2, 2)}
+
+
+def test_a_first_segment_that_is_lost_after_a_reset_is_damage() -> None:
+    log = filled(disk := MemoryDisk(), 3, 8)
+    log.reset(4)
+    log.become_leader(2)
+    append(log, b"new")
+    log.roll()
+    log.close()
+    disk.unlink(f"{DIRECTORY}/{names.stem(4)}{names.LOG}")
+    with pytest.raises(DamageError, match="the segment is missing"):
+        replica(disk)
