@@ -3,20 +3,24 @@
 Each system starts once, and they carry the load in turn. A JVM compiles code while it runs, so Kafka is warmed first:
 by small batches, which run its code most often, and then by the load itself. For a short run:
 `--rounds 1 --mb 50 --warm-seconds 1`.
+
+To compare with another state of the code: `--systems logeion-ack --trees /tmp/old`. bench.ordinary says how to keep it.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
+import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 
 from bench.harness import results
 from bench.harness.processes import Meter
 from bench.harness.rounds import Figures, finish, in_turn, parser_for
-from bench.harness.systems import SYSTEMS, warm_volume
+from bench.harness.systems import SYSTEMS, build_in, source_tree, warm_volume
 from bench.loads import load
 from bench.loads.load import RECORD_BYTES
 from tests.harness.peers import Peer
@@ -57,12 +61,23 @@ def main() -> None:
     parser = parser_for(__doc__, "logeion-ack", "logeion-os", "kafka")
     parser.add_argument("--mb", type=int, default=500, help="megabytes a round (default %(default)s)")
     parser.add_argument("--warm-seconds", type=float, default=120.0, help="for Kafka (default %(default)s)")
+    parser.add_argument(
+        "--trees", type=source_tree, nargs="+", default=[], metavar="FOLDER", help="each Logeion also runs from there"
+    )
     options, origin = parser.parse_args(), results.begin()
+    systems = {}
+    for key in options.systems:
+        systems[key] = SYSTEMS[key]
+        for code in options.trees if key.startswith("logeion") else ():
+            systems[key.replace("logeion", code.name)] = partial(SYSTEMS[key], code=code)
+    options.trees = [code.name for code in options.trees]
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch, contextlib.ExitStack() as stack:
-        peers = {system: stack.enter_context(SYSTEMS[system](Path(scratch, system))) for system in options.systems}
+        peers = {system: stack.enter_context(start(Path(scratch, system))) for system, start in systems.items()}
         for system, peer in peers.items():
             if system.startswith("kafka"):
                 warm(peer, options.warm_seconds)
+            else:
+                print(f"{system} runs {build_in(peer.log)}", file=sys.stderr)
             measure(peer, 0, options.mb * 2 if system.startswith("kafka") else 50)
         rounds = in_turn(peers, options.rounds, lambda system, number: measure(peers[system], number, options.mb))
         finish("batches", origin, options, rounds)

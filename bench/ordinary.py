@@ -51,7 +51,7 @@ from bench.harness import highest_rate, report, results
 from bench.harness.cloud_disks import cloud_disks
 from bench.harness.clusters import Trio, kafka_trio, logeion_trio
 from bench.harness.processes import Meter, cpu_seconds, machine_seconds
-from bench.harness.systems import SYNC_EACH, kill_tree
+from bench.harness.systems import SYNC_EACH, kill_tree, source_tree
 from bench.loads.ordinary_load import ClientError, Load, flaw, go_program, load_named, ready_clients
 from logeion.actors.runtime import signals
 from tests.harness.cluster import view_at
@@ -276,7 +276,12 @@ def main() -> None:
     parser.add_argument("--gateways", type=int, default=2, help="of gateways-os and gateways-ack (default 2)")
     parser.add_argument("--earlier", metavar="COMMIT", help="what earlier-os and earlier-ack run")
     parser.add_argument(
-        "--trees", type=Path, nargs="+", default=[], metavar="FOLDER", help="adds the systems FOLDER-os and FOLDER-ack"
+        "--trees",
+        type=source_tree,
+        nargs="+",
+        default=[],
+        metavar="FOLDER",
+        help="adds the systems FOLDER-os and FOLDER-ack",
     )
     parser.add_argument("--loads", help=f"default for one node: {LOADS[1]}; for three: {LOADS[3]}")
     parser.add_argument("--rounds", type=int, default=3)
@@ -302,12 +307,10 @@ def main() -> None:
     go_program()
     with tempfile.TemporaryDirectory(dir=options.folder, prefix="logeion-bench-") as scratch:
         known = dict(SYSTEMS)
-        trees = {tree.name: tree for tree in map(Path.resolve, options.trees)}
+        trees = {tree.name: tree for tree in options.trees}
         if options.earlier:
             trees["earlier"] = check_out(options.earlier, Path(scratch) / "earlier")
         for name, code in trees.items():
-            if not (code / "logeion/actors").is_dir():
-                parser.error(f"--trees: {code} has no package logeion")
             known |= {f"{name}-{flush}": partial(logeion_trio, flush=flush, code=code) for flush in ("os", "ack")}
         default = ",".join(f"{name}-ack" for name in ("logeion", *trees)) if trees else PUBLISHED[nodes]
         keys = (options.systems or default).split(",")

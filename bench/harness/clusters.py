@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import random
-import re
 import socket
 import subprocess
 from collections.abc import Iterator, Mapping
@@ -13,6 +12,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness.processes import pss_bytes
+from bench.harness.systems import build_in
 from logeion.wire import apis
 from tests.harness.aged import KEEP_ALL, AgedTopic
 from tests.harness.cluster import METADATA, METADATA_VERSION, Cluster, running_cluster
@@ -114,8 +114,7 @@ def logeion_trio(
             assert tls, "the super user needs a certificate"
             allow_anonymous(cluster, tls, allowed)
         secured = [node["endpoints"]["SSL"]["address"] for node in cluster.details.values() if tls]
-        build = re.search(r"build: (.+)", cluster.log.read_text())
-        yield Trio(cluster.bootstrap, [cluster.root()], ",".join(secured), build[1] if build else "plain")
+        yield Trio(cluster.bootstrap, [cluster.root()], ",".join(secured), build_in(cluster.log))
 
 
 def quiet_ports(count: int) -> list[int]:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import argparse
 import contextlib
+import re
 import signal
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager
@@ -20,14 +22,30 @@ from tests.harness.tools import ROOT
 
 
 @contextlib.contextmanager
-def logeion(folder: Path, *, flush: str, ready: Ready = wait_ready) -> Iterator[Peer]:
-    """`logeion up` on loopback with its data in the folder."""
+def logeion(folder: Path, *, flush: str, code: Path = ROOT, ready: Ready = wait_ready) -> Iterator[Peer]:
+    """`logeion up` on loopback with its data in the folder. ``code`` is the checkout that runs."""
     port, admin_port = free_ports(2)
     folder.mkdir(parents=True, exist_ok=True)
-    command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={ROOT}", "PYTHONSAFEPATH=1"]
+    command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={code}", "PYTHONSAFEPATH=1"]
     command += Launcher(folder).up("--port", str(port), "--admin-port", str(admin_port))
     with running("Logeion", version("logeion"), command, port, folder / "logeion.log", ready) as peer:
         yield peer
+
+
+def build_in(log: Path) -> str:
+    """The build that a node has named in its log."""
+    build = re.search(r"build: (.+)", log.read_text())
+    return build[1] if build else "plain"
+
+
+def source_tree(folder: str) -> Path:
+    """An argument of ``--trees``."""
+    code = Path(folder).resolve()
+    if not (code / "logeion/actors").is_dir():
+        raise argparse.ArgumentTypeError(f"{code} has no package logeion")
+    if code.name == "logeion" or code.name.startswith("kafka"):
+        raise argparse.ArgumentTypeError(f"{code} has the name of another system: rename the folder")
+    return code
 
 
 SYNC_EACH = {"log.flush.interval.messages": "1"}
