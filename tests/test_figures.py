@@ -84,6 +84,15 @@ def test_the_highest_rate_is_shown_if_the_result_has_it():
     assert "p99 under 100 ms: records/s | 1,150 | overloaded |" in pages.block("ordinary-3", found)
 
 
+def test_the_clients_table_has_medians_with_ranges_and_keeps_cpu_and_elapsed_time_apart():
+    rounds = [{"CPU µs a record": cpu, "ms a record": 1.5} for cpu in (900.0, 100.0, 200.0)]
+    parameters = {"rounds": 3, "clients": ["logeion", "aiokafka"], "versions": {"aiokafka": "1.2"}}
+    result = Result(Origin("", "abc1234", "compiled", "", MACHINE), parameters, {"result": {"logeion": rounds}})
+    cpu, elapsed, caption = pages.TABLES["clients"]({"clients": result})
+    assert cpu.endswith("| 200 (100 to 900) | - |") and elapsed.endswith("ms a record | 1.5 (1.5 to 1.5) | - |")
+    assert "aiokafka 1.2" in caption.replace("\n", " ")
+
+
 def test_a_load_at_which_kafka_was_not_warm_shows_below_the_table():
     result = copy.deepcopy(PUBLISHED["ordinary-3"])
     for turn in result.figures["500"]["kafka"]:

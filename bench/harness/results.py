@@ -30,6 +30,7 @@ STEPS = {
     "mirror": "python -m bench.mirror",
     "tiering": "python -m bench.tiering",
     "tracing": "python -m bench.tracing",
+    "clients": "python -m bench.micro.clients",
 }
 
 
