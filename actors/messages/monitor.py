@@ -1,4 +1,4 @@
-"""Messages for the console: events, the search for records, and the start of its connections to Gateways."""
+"""Messages for operators: events, limits, the search for records, and the console's connections to Gateways."""
 
 from __future__ import annotations
 
@@ -12,6 +12,8 @@ from .base import Message
 MONITOR = "monitor"
 # The socket at which a node's first Gateway takes Kafka's requests of consoles. An older release has no such socket.
 CONSOLE = "console"
+# A limit is named once it has blocked clients for so long.
+BLOCKED_S = 10.0
 
 
 class ConsoleClient(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,4 +64,24 @@ class LogSearched(Message, frozen=True, kw_only=True):
     end: int
 
 
-AnyMonitorMessage = ListEvents | EventsListed | GroupChanged | SearchLog | LogSearched
+class LimitReached(Message, frozen=True, kw_only=True):
+    """An actor to its Node: this limit has refused a client, or a client has waited at it for ``waited_s``."""
+
+    setting: str
+    cause: str
+    waited_s: float = 0.0
+
+
+class DescribeLimits(Message, frozen=True, kw_only=True):
+    """Gateway to its Node: tell which limits block clients."""
+
+
+class LimitsDescribed(Message, frozen=True, kw_only=True):
+    """Node to Gateway: a sentence for each such limit."""
+
+    warnings: list[str]
+
+
+AnyMonitorMessage = (
+    ListEvents | EventsListed | GroupChanged | SearchLog | LogSearched | LimitReached | DescribeLimits | LimitsDescribed
+)

@@ -26,6 +26,7 @@ from ..lanes.port_file import PortFile
 from ..lanes.tls import http_context
 from ..metadata.features import OFFERED, OFFERED_WITH_STORE
 from ..metadata.image import MetadataImage
+from ..runtime.log_limit import LogLimit
 from ..runtime.shell import Shell
 from ..settings import log_levels
 from ..settings.config import advertised, parse_address
@@ -48,6 +49,7 @@ from .machine.local import LEADER
 from .machine.machine import NodeMachine
 from .machine.workers import KIND as WORKER
 from .machine.workers import WORKER_KINDS
+from .monitor.blocking_limits import BlockingLimits
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
@@ -115,6 +117,8 @@ class NodeShell(Shell):
         self._draining: dict[int, tuple[Lane, int]] = {}
         self._drains = count(1)
         self._serves_http = False
+        self._blocking_limits = BlockingLimits(spec.node)
+        self._log_limit = LogLimit(self.loop.time)
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
         # Without another voter, no new leader could be elected while this disk hangs.
         hung_s = self.config.node.disk_hung_ms / 1000 if voters else 0.0
@@ -278,6 +282,8 @@ class NodeShell(Shell):
                 self.tell_supervisor(effect)
             case m.GrantEpochs() | m.ReplicasDown():
                 self._controller_lane.ask(effect)
+            case m.LimitReached():
+                self._note_limit(effect)
             case events.Register():
                 self._controller_lane.register()
             case events.ToGateways():
@@ -410,6 +416,19 @@ class NodeShell(Shell):
         workers = await self.monitor.offsets.syncs()
         return m.SyncsDescribed(usual_s=max((worker.usual_s for worker in workers.values()), default=0.0))
 
+    @handles(m.LimitReached)
+    def _limit_reached(self, lane: Lane, request: int, message: m.LimitReached) -> None:
+        self._note_limit(message)
+
+    def _note_limit(self, report: m.LimitReached) -> None:
+        warning = self._blocking_limits.reached(report, self.loop.time())
+        if warning and self._log_limit.due("", report.setting):
+            log.warning("%s", warning)
+
+    @handles(m.DescribeLimits)
+    def _describe_limits(self, lane: Lane, request: int, message: m.DescribeLimits) -> m.Message:
+        return m.LimitsDescribed(warnings=self._blocking_limits.warnings(self.loop.time()))
+
     @handles(m.ErrorLogged)
     def _error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:
         self._inspector.errors.logged(message)
@@ -450,6 +469,8 @@ class NodeShell(Shell):
     @handles(m.DiskFull)
     def _hand_over(self, lane: Lane, request: int, full: m.DiskFull) -> None:
         """Ask the other voters, because this host's Controller has the same disk. The leader repeats its report."""
+        if self.config.storage.reserve_bytes:
+            self._note_limit(m.LimitReached(setting="storage.reserve_bytes", cause="the disk is full; free some space"))
         wish = hand_over(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
         if wish is not None and self._detours is not None:
             for voter in self.machine.beats.voters:

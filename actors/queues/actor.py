@@ -279,6 +279,8 @@ class QueueShell(CompanionShell):
             return True
         if not ranges and batches.loading:
             return False
+        if ranges:
+            self.limit_reports.end_wait(None)
         more = self._has_records(machine)
         if not more:
             self._hungry[wish.lane] = None
@@ -311,10 +313,18 @@ class QueueShell(CompanionShell):
             self._watching = True
             watch = m.Watch(epoch=self._epoch, offset=self._batches.state.high_watermark)
             self._partition.call(watch, on_reply=self._on_watched, timeout_s=WATCH_S)
+        self._report_limit(machine)
         if machine.due_ms < math.inf:
             self._alarm.set((math.ceil(machine.due_ms / STEP_MS) * STEP_MS + 1 - self._clock_ms) / 1000)
         if machine.archiving.all and (self._mailing is None or self._mailing.done()):
             self._mailing = self.spawn(self._dead_letters.write_all())
+
+    def _report_limit(self, machine: QueueMachine) -> None:
+        if self._hungry and (setting := machine.blocking_limit(self._batches.readable_end)):
+            cause = f"{self.spec.actor[:400]!r} delivers no more records until earlier ones are finished"
+            self.limit_reports.begin_wait(None, setting, cause)
+        else:
+            self.limit_reports.end_wait(None)
 
     def _on_watched(self, reply: m.AnyMessage | LaneError) -> None:
         self._watching = False

@@ -21,7 +21,7 @@ from logeion.wire.reasons import Reason
 from logeion.wire.schema.share_records import ACK_REJECT, ACK_RELEASE, ACK_RENEW
 
 from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, Progress, StoredRange
-from ..rules.queue_settings import QueueSettings
+from ..rules.queue_settings import KEYS, QueueSettings
 from .acknowledgements import UNSTARTED, by_type, check_form
 from .reasons import Reasons
 from .runs import Run, Runs
@@ -88,6 +88,15 @@ class QueueMachine:
         if self.ready.all:
             return self.ready.all[0].first < readable_end
         return self.end < readable_end and self._room_for_new() > 0
+
+    def blocking_limit(self, readable_end: float) -> str:
+        """The name of the limit that withholds readable records; empty if there is none."""
+        first = self.ready.all[0].first if self.ready.all else self.end
+        if first >= readable_end or self.has_records(readable_end):
+            return ""
+        if self.settings.overtakes and self._room_for_locks() > 0:
+            return "the fixed limit on a queue's unfinished records"
+        return KEYS["locks_max"]
 
     def _room_for_locks(self) -> float:
         return self.settings.locks_max - self.locked.size if self.settings.overtakes else math.inf

@@ -18,6 +18,7 @@ from ..messages import AnyMessage, Committed, Message
 from ..metadata.image import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
 from ..settings.config import Config, parse_address
 from .confirmation import Confirmation
+from .limit_reports import LimitReports
 from .rights import Access
 from .system import System
 from .waiters import ANYTHING, Waiters
@@ -63,6 +64,7 @@ class ClusterView(Component):
         # The present lane to Node, for questions; the Gateway's shell sets it.
         self.node_lane: Callable[[], Lane | None] = lambda: None
         self.suspicion: Suspicion = Suspicion(loop, lambda message: self.tell_node(message))
+        self.limit_reports: LimitReports = LimitReports(loop, lambda message: self.tell_node(message))
         self.waiters: Waiters = Waiters(loop)
         # The offsets of the metadata log that tasks wait for.
         self._awaited: list[int] = []

@@ -14,6 +14,7 @@ from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, RefusedError, s
 from ..lanes.suspicion import Suspicion
 from ..messages import Message, leader_socket
 from ..messages.exit_codes import EXIT_LOST
+from .limit_reports import LimitReports
 from .shell import Shell
 from .specs import CompanionSpec
 from .system import System
@@ -42,6 +43,11 @@ class CompanionShell(Shell):
         """Stop listening. Everything that was answered is in the log already."""
         if self.listener is not None:
             self.listener.close()
+
+    @cached_property
+    def limit_reports(self) -> LimitReports:
+        """Made at the first use, because most companions need none."""
+        return LimitReports(self.loop, self.tell_node)
 
     @cached_property
     def start_deadline(self) -> float:

@@ -21,7 +21,7 @@ from ..runtime.system import System
 from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from . import records
-from .machine import Answer, Effect, Mark, TransactionMachine, Write
+from .machine import IDS_LIMIT, Answer, Effect, Mark, TransactionMachine, Write
 from .markers import Markers
 from .states import Request
 
@@ -123,6 +123,8 @@ class TransactionShell(StateLogShell):
             elif isinstance(effect, Answer):
                 lane, request = cast("tuple[Lane, int]", effect.token)
                 lane.reply(request, effect.message)
+                if isinstance(effect.message, m.Refused) and effect.message.reason.endswith(f"({IDS_LIMIT})"):
+                    self.limit_reports.refused(IDS_LIMIT, "new transactional ids are refused")
             elif isinstance(effect, Mark):
                 self._markers.write(effect)
             else:

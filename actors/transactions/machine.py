@@ -31,6 +31,7 @@ from .states import ONGOING, PREPARED, Request, Transaction
 
 # How long a request waits for the markers of the previous transaction, and how many requests of one id may wait.
 PARKED_MS, PARKED_MAX = 1_000, 1_000
+IDS_LIMIT = "transactions.ids_max"
 # Ids in one page of a list. An id has up to 32 KiB, and a message up to 16 MiB.
 PAGE = 400
 # Ids that expire in one step, and transactions that time out in one step.
@@ -193,7 +194,7 @@ class TransactionMachine:
         known = self.transactions.get(name)
         if known is None:
             if len(self.transactions) >= self.settings.ids_max:
-                raise CoordinatorNotAvailableError(f"there are {len(self.transactions)} ids (transactions.ids_max)")
+                raise CoordinatorNotAvailableError(f"there are {len(self.transactions)} ids ({IDS_LIMIT})")
             self._sorted.add(name)
         else:
             states.check_init(known, request)

@@ -42,6 +42,8 @@ class Health(msgspec.Struct, frozen=True):
     tiered storage, and ``mirrors`` those of mirrors. ``set_aside`` names records that are kept apart from their logs.
     They are no problem: an operator may want to keep them, and a loss is reported by itself.
     ``sync_ms`` pairs each node that has lately synced records with the usual time of an fsync there.
+    ``warnings`` name the limits that block clients, and the missing replicas for which tombstones are kept. They do
+    not make the cluster unhealthy.
     """
 
     cluster_id: str | None
@@ -62,6 +64,7 @@ class Health(msgspec.Struct, frozen=True):
     mirrors: tuple[str, ...] = ()
     set_aside: tuple[str, ...] = ()
     sync_ms: tuple[tuple[int, float], ...] = ()
+    warnings: tuple[str, ...] = ()
 
     @property
     def slow_disks(self) -> list[str]:

@@ -1,4 +1,4 @@
-"""The request DescribeTiers: the state of this node's tiered storage, and of its disk."""
+"""The request DescribeTiers: the state of this node's tiered storage and disk, and its warnings."""
 
 from __future__ import annotations
 
@@ -15,9 +15,10 @@ from ...lanes.lane import LaneError, socket_path
 from ...runtime.cluster_view import ClusterView
 from ...storage.tier_report import TIERING_S, named, report
 from ..port.connection import Exchange
+from .tombstones import tombstone_warnings
 
-# How long to wait for the sync times.
-SYNCS_S = 1.0
+# How long to wait for Node.
+NODE_S = 1.0
 
 
 async def describe_tiers(
@@ -30,16 +31,19 @@ async def describe_tiers(
     if names := await asyncio.to_thread(_set_aside, cluster.data_dir):
         kept = f"node {cluster.node} has set aside records in {named(names)}: see `logeion doctor`"
         response.set_aside = [*response.set_aside, kept]
-    response.sync_us = math.ceil(await _usual_sync_s(cluster) * 1e6)
+    syncs, limits = await asyncio.gather(_ask_node(cluster, m.DescribeSyncs()), _ask_node(cluster, m.DescribeLimits()))
+    if isinstance(syncs, m.SyncsDescribed):
+        response.sync_us = math.ceil(syncs.usual_s * 1e6)
+    blocking = limits.warnings if isinstance(limits, m.LimitsDescribed) else []
+    response.warnings = blocking + tombstone_warnings(cluster.image, cluster.node)
     return response
 
 
-async def _usual_sync_s(cluster: ClusterView) -> float:
+async def _ask_node(cluster: ClusterView, question: m.Message) -> m.Message | None:
     if (lane := cluster.node_lane()) is not None:
         with suppress(LaneError):
-            if isinstance(reply := await lane.request(m.DescribeSyncs(), timeout_s=SYNCS_S), m.SyncsDescribed):
-                return reply.usual_s
-    return 0.0
+            return await lane.request(question, timeout_s=NODE_S)
+    return None
 
 
 def _set_aside(data_dir: Path) -> list[str]:

@@ -97,6 +97,8 @@ async def join_group(
         joined = await groups.ask(request.group_id, message, m.GroupJoined, timeout_s)
     except errors.KafkaError as error:
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
+    # A classic member may also join a group with the consumer protocol.
+    groups.report_if_full(request.group_id, joined.code, "groups.max_size or groups.consumer_max_size")
     return apis.JoinGroupResponse(
         error_code=joined.code,
         generation_id=joined.generation,
@@ -267,6 +269,7 @@ async def consumer_group_heartbeat(
     except errors.KafkaError as error:
         return apis.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:
+        groups.report_if_full(request.group_id, answer.code, "groups.consumer_max_size")
         return apis.ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
     return apis.ConsumerGroupHeartbeatResponse(
         member_id=answer.member_id,

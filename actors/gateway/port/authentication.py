@@ -206,6 +206,7 @@ class Authentication(Component):
         if self._count >= most:
             oldest, task = next(iter(max(self._waiting.values(), key=len).items()))
             oldest.complaint = f"more than {most} connections have not authenticated themselves (limits.handshakes)"
+            self._cluster.limit_reports.refused("limits.handshakes", f"a gateway has {most:,} unfinished handshakes")
             self._forget(oldest)
             task.cancel()
         applicant = Applicant(self._clients, self._identities, listener, sock, peer)

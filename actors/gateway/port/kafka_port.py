@@ -26,6 +26,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The most connections accepted in one turn at a listener with handshakes, whose connections cost more.
 SECURED_ACCEPTS = 4
+OVERRIDES = "max.connections.per.ip.overrides"
 
 
 class Port(Component):
@@ -70,10 +71,8 @@ class Port(Component):
 
     def _claim(self, listener: Listener, sock: socket.socket, peer: tuple[str, int]) -> None:
         host = peer[0]
-        most = self._most("max.connections", self._limits.connections)
-        most_each = self._most("max.connections.per.ip", self._limits.connections_per_address)
-        if overrides := self._cluster.image.broker_config("max.connections.per.ip.overrides"):
-            most_each = limits_by_address(overrides).get(ip_of(host), most_each)
+        most = self._limit_of_node()[1]
+        most_each = self._limit_of_address(host)[1]
         if self._node.count(CONNECTIONS) >= most or self._node.count(host) >= most_each:
             self._too_many(sock, host)
         elif self.loop.time() < self._refuses_until or self._lacks_files() or self._too_fast(host):
@@ -88,7 +87,15 @@ class Port(Component):
         counts = self._node.count(CONNECTIONS), self._node.count(host)
         if self._log_limit.due(host, "too many"):
             log.warning("connection from %s refused: %d connections are open, %d from this address", host, *counts)
+        self._report_limit(host)
         sock.close()
+
+    def _report_limit(self, host: str) -> None:
+        """Report the limit with less room. The claims of other Gateways may have taken the rest."""
+        of_node, of_address = self._limit_of_node(), self._limit_of_address(host)
+        node_is_fuller = of_node[1] - self._node.count(CONNECTIONS) <= of_address[1] - self._node.count(host)
+        setting, most = of_node if node_is_fuller else of_address
+        self._cluster.limit_reports.refused(setting, f"the limit is {most:,}, so a connection from {host} was refused")
 
     def _lacks_files(self) -> bool:
         """Whether a further connection would take a file that logs and connected clients may need."""
@@ -96,6 +103,8 @@ class Port(Component):
         shares = file_shares()
         if self._held < shares.connections:
             return False
+        cause = f"{shares.limit:,} files allow a gateway {shares.connections:,} connections"
+        self._cluster.limit_reports.refused("the limit on open files (LimitNOFILE, ulimit -n)", cause)
         if self._log_limit.due("", "open files"):
             log.warning(
                 "new connections are refused: this gateway has %d, the most that its limit of %d open files allows; "
@@ -116,12 +125,13 @@ class Port(Component):
             self._authentication.take(listener, sock, peer)
 
     def _admitted(self, client: Applicant) -> None:
-        most = self._most("max.connections", self._limits.connections)
+        most = self._limit_of_node()[1]
         self._node.claim({CONNECTIONS: most}, partial(self._open_secured, client))
 
     def _open_secured(self, client: Applicant, granted: bool) -> None:
         if not granted:
             client.complaint = "max.connections was reached during its handshake"
+            self._report_limit(client.peer[0])
             client.connection.close()
             self._left(client)
             return
@@ -145,13 +155,25 @@ class Port(Component):
         """Count a new connection, and say whether its address is above the quota connection_creation_rate."""
         if self._node.buckets.admits(self._cluster.image.security.quotas, host, self.loop.time()):
             return False
+        self._cluster.limit_reports.refused("connection_creation_rate", f"{host} is above this quota")
         if self._log_limit.due(host, "too fast"):
             log.warning("connections from %s are refused: the address is above its connection_creation_rate", host)
         return True
 
-    def _most(self, key: str, setting: int) -> int:
-        """The limit that was set while brokers ran, otherwise the one from the node's settings."""
-        return int(self._cluster.image.broker_config(key) or setting)
+    def _limit_of_node(self) -> tuple[str, int]:
+        return self._limit("max.connections", "limits.connections", self._limits.connections)
+
+    def _limit_of_address(self, host: str) -> tuple[str, int]:
+        overrides = self._cluster.image.broker_config(OVERRIDES)
+        if overrides and (most := limits_by_address(overrides).get(ip_of(host))) is not None:
+            return OVERRIDES, most
+        default = self._limits.connections_per_address
+        return self._limit("max.connections.per.ip", "limits.connections_per_address", default)
+
+    def _limit(self, key: str, setting: str, default: int) -> tuple[str, int]:
+        """The name and value of the limit that was set while brokers ran, otherwise of the node's setting."""
+        value = self._cluster.image.broker_config(key)
+        return (key, int(value)) if value else (setting, default)
 
     def _ended(self, connection: Connection) -> None:
         self.connections.discard(connection)

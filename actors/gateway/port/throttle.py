@@ -16,6 +16,7 @@ from typing import Any, Protocol
 from logeion.wire.apis import APIS
 from logeion.wire.codec import RequestHeader
 
+from ...messages import BLOCKED_S
 from ...runtime.cluster_view import ClusterView
 from .node_limits import NodeLimits
 from .quotas import BURST_S, FETCH_RATE, PRODUCE_RATE, REQUEST_TIME, Bucket
@@ -151,6 +152,8 @@ class Throttle:
         # Each Gateway limits its own debt of request time, but the debts that several report add up.
         end = min(bucket.free_at, now + REQUEST_PAUSE_S) if key == REQUEST_TIME else bucket.free_at
         self._pauses[key] = bucket, end
+        if end > now + BLOCKED_S:
+            self._cluster.limit_reports.begin_wait(self, key, f"client {self._client_id[:200]!r} is above this quota")
         if end > now and not self.paused:
             self.paused = True
             self._limits.throttled += 1
@@ -166,8 +169,10 @@ class Throttle:
         # The loop's timers count whole milliseconds.
         if left_s < 0.001 or self._connection.closed:
             self.paused = False
+            self._cluster.limit_reports.end_wait(self)
             self._resume()
         elif loop.time() - began > LONGEST_S:
+            self._cluster.limit_reports.end_wait(self)
             self._connection.close(f"above its quota for {LONGEST_S:.0f} s")
         else:
             self._cluster.after(min(left_s, LOOK_S), self._look, began)

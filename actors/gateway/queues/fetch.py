@@ -34,7 +34,7 @@ from ..records.partitions import Partitions
 from ..records.tails import BATCH_MAX
 from .links import START_S, QueueLink, Ranges
 from .routing import Queues
-from .sessions import PARTITIONS_MAX, ShareSession
+from .sessions import PARTITIONS_MAX, SESSIONS_LIMIT, ShareSession
 from .worker import Worker
 
 Request = apis.ShareFetchRequest | apis.ShareAcknowledgeRequest
@@ -469,6 +469,9 @@ def _begin(
 def _refuse(exchange: Exchange, error: KafkaError) -> None:
     fetches = isinstance(exchange.request, apis.ShareFetchRequest)
     response = apis.ShareFetchResponse if fetches else apis.ShareAcknowledgeResponse
+    if isinstance(error, errors.ShareSessionLimitReachedError):
+        setting = SESSIONS_LIMIT if SESSIONS_LIMIT in str(error) else "the fixed limit on share sessions"
+        exchange.connection.cluster.limit_reports.refused(setting, str(error))
     exchange.answer(response(error_code=error.code, error_message=error_text(error)))
 
 

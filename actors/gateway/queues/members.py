@@ -39,6 +39,7 @@ async def share_group_heartbeat(
         answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
         answer = m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
+    groups.report_if_full(request.group_id, answer.code, "groups.share_max_size")
     return apis.ShareGroupHeartbeatResponse(
         error_code=answer.code,
         error_message=error_text(answer.reason or ""),

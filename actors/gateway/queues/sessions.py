@@ -21,6 +21,7 @@ PARTITIONS_MAX = 4_096
 # The partitions of all sessions together.
 ALL_PARTITIONS_MAX = 1_000_000
 MEMBER_ID_MAX = 255
+SESSIONS_LIMIT = "groups.share_max_sessions"
 LAST_EPOCH = 2**31 - 1
 NO_SESSION = "this member has no session here: open one with epoch 0"
 
@@ -116,7 +117,7 @@ class Sessions(Generic[Served]):
         check_ids(group, member)
         if self._count() >= self._most:
             raise errors.ShareSessionLimitReachedError(
-                f"this node has {self._most} share sessions, and may not have more (groups.share_max_sessions)"
+                f"this node has {self._most} share sessions, and may not have more ({SESSIONS_LIMIT})"
             )
 
     def _check_size(self, partitions: int, before: int) -> None:

@@ -27,6 +27,7 @@ from .workers import Workers
 
 COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
+LIMIT = "groups.coordinators_max"
 
 
 class Companion(Failures, kw_only=True):
@@ -72,7 +73,9 @@ class Companions(Owner):
         if companion is None:
             if (count := self._counts[COORDINATOR]) >= self.coordinators_max:
                 # Clients may name any number of groups. Idle Coordinators make room before long.
-                cause = f"{count} coordinators run on this node (groups.coordinators_max)"
+                cause = f"{count} coordinators run on this node ({LIMIT})"
+                if not wish.upkeep:
+                    self._report_limit(f"{count:,} groups are in use", wish.group)
                 stopped = m.CoordinatorStopped(group=wish.group, incarnation=0, cause=cause)
                 self._outbox.emit(ToGateways(message=stopped, actor=asker))
                 return
@@ -96,7 +99,8 @@ class Companions(Owner):
             return
         actor = str(ActorId(QUEUE, f"{topic.name}-{wish.partition}", wish.group))
         if actor not in self.all and (count := self._counts[QUEUE]) >= self.coordinators_max:
-            cause = f"{count} queues run on this node (groups.coordinators_max)"
+            cause = f"{count} queues run on this node ({LIMIT})"
+            self._report_limit(f"{count:,} pairs of a queue and a partition are in use", wish.group)
         else:
             companion = self._of(actor)
             companion.key, companion.wanted = key, True
@@ -106,6 +110,9 @@ class Companions(Owner):
         if cause:
             refused = m.QueueRefused(group=wish.group, topic_id=wish.topic_id, partition=wish.partition, cause=cause)
             self._outbox.emit(ToGateways(message=refused, actor=asker))
+
+    def _report_limit(self, in_use: str, group: str) -> None:
+        self._outbox.emit(m.LimitReached(setting=LIMIT, cause=f"{in_use}, so {group[:200]!r} cannot start"))
 
     def follow(self, key: Key, now: float, only: Companion | None = None) -> None:
         """The leader of this partition has come, gone or changed its epoch. Or ``only`` this companion has changed."""

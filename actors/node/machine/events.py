@@ -298,6 +298,7 @@ AnyEffect = (
     | Ended
     | Register
     | ToGateways
+    | m.LimitReached
     | Tell
     | SendPing
     | Beat

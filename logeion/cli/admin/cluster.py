@@ -91,7 +91,7 @@ def health(wait_s: float | None, older_than_s: float, output: str, bootstrap: st
         if found.hanging:
             command = again(f"transaction abort --hanging --older-than {older_than_s:g}")
             note(f"try: `{command}` lets the blocked readers go on")
-    for text in (*found.slow_disks, *found.set_aside) if output != "json" else ():
+    for text in (*found.warnings, *found.slow_disks, *found.set_aside) if output != "json" else ():
         say(f"warning: {text}")
     return 0 if found.healthy else UNHEALTHY
 
@@ -171,6 +171,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "mirrors": list(found.mirrors),
         "set_aside": list(found.set_aside),
         "slow_disks": found.slow_disks,
+        "warnings": list(found.warnings),
         "problems": found.problems,
     }
 

@@ -82,6 +82,7 @@ async def _with_tiering(cluster: Cluster, found: Health) -> Health:
         found,
         tiering=tuple(problem for answer in answers for problem in answer.problems),
         set_aside=tuple(text for answer in answers for text in answer.set_aside),
+        warnings=tuple(text for answer in answers for text in answer.warnings),
         sync_ms=tuple(
             (node, answer.sync_us / 1000) for node, answer in zip(nodes, answers, strict=True) if answer.sync_us
         ),

@@ -105,6 +105,12 @@ def of_health(health: Health) -> Finding:
     )
 
 
+def of_warnings(health: Health) -> Iterator[Finding]:
+    """The limits that block clients, and the tombstones that are kept. Each text names its setting or its node."""
+    for text in health.warnings:
+        yield Finding("cluster", "nodes", "warning", text)
+
+
 def of_syncs(health: Health) -> Iterator[Finding]:
     """The speed of the disks that have lately synced records."""
     advice = "producers wait for this slow disk: give it more IOPS and throughput, or move other work off it"

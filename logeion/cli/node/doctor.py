@@ -127,7 +127,7 @@ async def _of_health(cluster: Cluster) -> list[Finding]:
     except (ClusterAuthorizationFailedError, TopicAuthorizationFailedError) as error:
         refusal = as_cli_error(error)
         return [Finding("cluster", "health", "warning", f"not checked: {refusal.message}", refusal.hint)]
-    return [diagnosis.of_health(health), *diagnosis.of_syncs(health)]
+    return [diagnosis.of_health(health), *diagnosis.of_warnings(health), *diagnosis.of_syncs(health)]
 
 
 async def _of_settings(cluster: Cluster, nodes: list[int]) -> list[Finding]:

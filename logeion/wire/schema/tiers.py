@@ -33,6 +33,7 @@ class DescribeTiersResponse(Struct):
 
     So is ``set_aside``, about records that are kept apart from their logs, in the store or on the node's disk.
     ``sync_us`` is how long producers have lately waited for an fsync on this node; 0 if that is not known.
+    ``warnings`` name the limits that block clients, and the missing replicas for which tombstones are kept.
     """
 
     throttle_time_ms: Int32 = 0
@@ -42,3 +43,4 @@ class DescribeTiersResponse(Struct):
     problems: list[String] = []
     set_aside: Annotated[list[String], Tagged(0)] = []
     sync_us: Annotated[Int64, Tagged(1)] = 0
+    warnings: Annotated[list[String], Tagged(2)] = []
