@@ -51,8 +51,6 @@ def main() -> None:
     names = list(topics(options.partitions))
     # No member may expire before the measurement.
     os.environ["LOGEION_GROUPS__CONSUMER_SESSION_TIMEOUT_MS"] = "600000"
-    # The group indexes count towards this limit too.
-    os.environ["LOGEION_GROUPS__COORDINATORS_MAX"] = str(3 * options.groups)
     with tempfile.TemporaryDirectory(prefix="logeion-bench-") as scratch, SYSTEMS["logeion-os"](Path(scratch)) as peer:
         with RawClient(peer.bootstrap, timeout_s=WITHIN_S) as raw:
             for some in requests(options.partitions, ADMIN_TOPICS):

@@ -43,6 +43,7 @@ from .http.server import AdminPort
 from .http.view import NodeView
 from .leader_lookups import LeaderLookups
 from .machine import events
+from .machine.companions import QUEUES_MAX
 from .machine.full_disk import hand_over
 from .machine.leaders import find_leader
 from .machine.local import LEADER
@@ -93,7 +94,8 @@ class NodeShell(Shell):
             voters=sorted(voters),
             first_incarnation=self.system.now_ms() * 1_000,
             image=MetadataImage(self.config.topic_defaults(), self.spec.node),
-            coordinators_max=self.config.groups.coordinators_max,
+            coordinators_max=self.config.groups.coordinators_max or self.config.memory().groups,
+            queues_max=self.config.groups.coordinators_max or QUEUES_MAX,
             on_news=lambda image, record: self.monitor.chronicle.record(image, record),
         )
         # Events that have come while another one is dealt with.
@@ -469,8 +471,6 @@ class NodeShell(Shell):
     @handles(m.DiskFull)
     def _hand_over(self, lane: Lane, request: int, full: m.DiskFull) -> None:
         """Ask the other voters, because this host's Controller has the same disk. The leader repeats its report."""
-        if self.config.storage.reserve_bytes:
-            self._note_limit(m.LimitReached(setting="storage.reserve_bytes", cause="the disk is full; free some space"))
         wish = hand_over(self.machine.image, self.spec.node, self.machine.state.broker_epoch, full)
         if wish is not None and self._detours is not None:
             for voter in self.machine.beats.voters:

@@ -263,9 +263,10 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     """The lowest ``share.partition.max.record.locks`` that a queue may set."""
     share_max_partition_max_record_locks: Count = 4_000
     """The highest ``share.partition.max.record.locks`` that a queue may set; at most 10,000."""
-    coordinators_max: Count = 1_000
+    coordinators_max: Annotated[int, Meta(ge=0, le=INT_MAX)] = 0
     """How many groups can be in use on this node at once. As many pairs of a queue and a partition can be in use
-    besides. An idle group costs only its committed offsets."""
+    besides. 0: 1,000 such pairs, and 4 groups for each MiB of ``node.memory_bytes``, from 1,000 to 10,000. An idle
+    group costs only its committed offsets."""
     idle_exit_ms: Milliseconds = 60_000
     """The actor of an unused group or queue ends after this time. The next request starts it again."""
 

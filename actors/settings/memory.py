@@ -46,6 +46,11 @@ class MemoryBudget:
         """The bytes of one Gateway's cache of the newest batches."""
         return min(self._of_gateway(64), 16 * MIB)
 
+    @property
+    def groups(self) -> int:
+        """How many groups may be in use. A small group takes about 50 KiB, so they fill a fifth of the budget."""
+        return max(1_000, min(4 * self.total // MIB, 10_000))
+
     def free_buffers(self, workers: int) -> int:
         """The bytes of unused buffers that each Gateway and each of so many workers keeps."""
         return min(self.total // 16 // (self.gateways + workers), 32 * MIB)

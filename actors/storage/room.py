@@ -76,7 +76,7 @@ class Room:
 
     def refusal(self) -> str:
         """Why records are refused, and what helps."""
-        cause = self._cause or f"{self._free:,} bytes are free, and the node keeps {self._headroom:,} in reserve"
+        cause = self._cause or f"{self._free:,} bytes are free, and storage.reserve_bytes keeps {self._headroom:,}"
         return (
             f"No space left for records in {self._directory}: {cause}; "
             "delete records or topics, shorten a retention, or enlarge the disk"

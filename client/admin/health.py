@@ -14,7 +14,7 @@ SLOW_SYNC_MS = 100
 # What the error of a probe says about a leader.
 _CAUSES = {
     "REQUEST_TIMED_OUT": "does not answer",
-    "KAFKA_STORAGE_ERROR": "cannot write: its disk is full, fails or hangs",
+    "KAFKA_STORAGE_ERROR": "cannot write: its disk is full (storage.reserve_bytes), fails or hangs",
     "OFFSET_NOT_AVAILABLE": "waits for its followers or the controller",
 }
 

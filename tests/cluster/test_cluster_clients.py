@@ -229,6 +229,7 @@ def metrics(cluster: Cluster, node: int) -> dict[str, float]:
 
 def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Cluster) -> None:
     create_topic(cluster.bootstrap, "watched", 3, 3, IN_SYNC)
+    create_topic(cluster.bootstrap, "keyed", 1, 3, {"cleanup.policy": "compact"})
     cluster.wait_healthy()
     assert logeion(cluster, "cluster", "health", "--wait", "20").returncode == 0
 
@@ -254,6 +255,9 @@ def test_health_tells_of_a_node_that_is_away_and_of_what_it_costs(cluster: Clust
         assert {"watched"} <= {partition["topic"] for partition in found["under_replicated"]}
         shown = logeion(cluster, "cluster", "health", "--timeout", "5")
         assert shown.returncode == UNHEALTHY and f"node {victim} is fenced" in shown.stdout
+        kept = [line for line in shown.stdout.splitlines() if line.startswith("warning: tombstones in")]
+        assert sum("keyed-0" in line and f"until node {victim} is in sync" in line for line in kept) == 1
+        assert not any("watched" in line for line in kept)
         described = as_json(cluster, "topic", "describe", "watched", "--timeout", "5")
         assert {partition["state"] for partition in described["partitions"]} == {"under-replicated"}
         assert all(partition["offline"] == [victim] for partition in described["partitions"])

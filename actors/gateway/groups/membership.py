@@ -64,6 +64,12 @@ def _check_size(size: int, what: str) -> None:
         raise errors.UnknownServerError(f"{what} of {size} bytes cannot be stored; at most {MOST_BYTES} are allowed")
 
 
+def report_if_full(cluster: ClusterView, group: str, code: int, setting: str) -> None:
+    """Report this limit on members if the answer to a join says that it is reached."""
+    if code == errors.GroupMaxSizeReachedError.code:
+        cluster.limit_reports.refused(setting, f"{group[:200]!r} takes no more members")
+
+
 async def join_group(
     cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.JoinGroupRequest
 ) -> apis.JoinGroupResponse:
@@ -98,7 +104,7 @@ async def join_group(
     except errors.KafkaError as error:
         joined = m.GroupJoined(code=error.code, member_id=request.member_id)
     # A classic member may also join a group with the consumer protocol.
-    groups.report_if_full(request.group_id, joined.code, "groups.max_size or groups.consumer_max_size")
+    report_if_full(cluster, request.group_id, joined.code, "groups.max_size or groups.consumer_max_size")
     return apis.JoinGroupResponse(
         error_code=joined.code,
         generation_id=joined.generation,
@@ -269,7 +275,7 @@ async def consumer_group_heartbeat(
     except errors.KafkaError as error:
         return apis.ConsumerGroupHeartbeatResponse(error_code=error.code, error_message=str(error))
     if answer.code:
-        groups.report_if_full(request.group_id, answer.code, "groups.consumer_max_size")
+        report_if_full(cluster, request.group_id, answer.code, "groups.consumer_max_size")
         return apis.ConsumerGroupHeartbeatResponse(error_code=answer.code, error_message=answer.reason)
     return apis.ConsumerGroupHeartbeatResponse(
         member_id=answer.member_id,

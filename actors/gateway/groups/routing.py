@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, TypeVar
 from logeion.wire.errors import (
     CoordinatorLoadInProgressError,
     CoordinatorNotAvailableError,
-    GroupMaxSizeReachedError,
     NotCoordinatorError,
 )
 
@@ -175,11 +174,6 @@ class Groups(CoordinatorTopic):
                 site.leaving = True
             except LaneError as error:
                 raise as_kafka(error, COORDINATOR) from error
-
-    def report_if_full(self, group: str, code: int, setting: str) -> None:
-        """Report this limit on members if the answer to a join says that it is reached."""
-        if code == GroupMaxSizeReachedError.code:
-            self._cluster.limit_reports.refused(setting, f"{group[:200]!r} takes no more members")
 
     async def _request(self, lane: Lane, message: m.Message, timeout_s: float) -> m.AnyMessage:
         if isinstance(message, PROMPT):

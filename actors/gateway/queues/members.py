@@ -11,7 +11,7 @@ from ...runtime.rights import GROUP, NOT_ASKED
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
 from ..groups.admin import SHARE, TIMEOUT_S, described_assignment, description
-from ..groups.membership import ANSWER_S, check_subscription, heartbeat_assignment, host_of
+from ..groups.membership import ANSWER_S, check_subscription, heartbeat_assignment, host_of, report_if_full
 from ..groups.routing import Groups
 from ..port.connection import Exchange
 from .routing import Queues
@@ -39,7 +39,7 @@ async def share_group_heartbeat(
         answer = await groups.ask(request.group_id, message, m.ConsumerHeartbeatAnswered, ANSWER_S)
     except KafkaError as error:
         answer = m.ConsumerHeartbeatAnswered(code=error.code, reason=str(error))
-    groups.report_if_full(request.group_id, answer.code, "groups.share_max_size")
+    report_if_full(cluster, request.group_id, answer.code, "groups.share_max_size")
     return apis.ShareGroupHeartbeatResponse(
         error_code=answer.code,
         error_message=error_text(answer.reason or ""),

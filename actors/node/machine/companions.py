@@ -28,6 +28,8 @@ from .workers import Workers
 COMPANIONS = placed(BESIDE_LEADER, ON_DEMAND, FOR_SHARE_GROUP)
 TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
 LIMIT = "groups.coordinators_max"
+# The default for Queues. It does not grow with the memory, because each Queue keeps files open.
+QUEUES_MAX = 1_000
 
 
 class Companion(Failures, kw_only=True):
@@ -48,15 +50,18 @@ class Companion(Failures, kw_only=True):
 class Companions(Owner):
     """The companions of a node: ``all`` has those that should run, ``actors`` those that do."""
 
-    def __init__(self, state: NodeState, outbox: Outbox, workers: Workers, coordinators_max: int) -> None:
+    def __init__(
+        self, state: NodeState, outbox: Outbox, workers: Workers, coordinators_max: int, queues_max: int
+    ) -> None:
         self._state, self._outbox, self._workers = state, outbox, workers
         self.coordinators_max = coordinators_max
+        self.queues_max = queues_max
         self.all: dict[str, Companion] = {}
         self.actors: ActorTable = ActorTable(self, outbox, workers.stop, {})
         self._queue: dict[str, None] = {}
         # Thousands of Coordinators may come and go within a minute. So no start or exit looks at all companions.
         self.retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
-        # How many of each kind should run. Coordinators and Queues each have the limit for themselves.
+        # How many of each kind should run.
         self._counts: Counter[str] = Counter()
         # The partitions led here that may have Queues.
         self._shared: set[Key] = set()
@@ -98,7 +103,7 @@ class Companions(Owner):
         if topic is None or partition is None or partition.leader != self._state.node:
             return
         actor = str(ActorId(QUEUE, f"{topic.name}-{wish.partition}", wish.group))
-        if actor not in self.all and (count := self._counts[QUEUE]) >= self.coordinators_max:
+        if actor not in self.all and (count := self._counts[QUEUE]) >= self.queues_max:
             cause = f"{count} queues run on this node ({LIMIT})"
             self._report_limit(f"{count:,} pairs of a queue and a partition are in use", wish.group)
         else:

@@ -23,7 +23,7 @@ from ...metadata.image import MetadataImage
 from ...metadata.safety import of_file
 from . import events
 from .adoption import ActorTable
-from .companions import COMPANIONS, Companions
+from .companions import COMPANIONS, QUEUES_MAX, Companions
 from .following import Following, OnNews
 from .gateways import Gateways
 from .heartbeats import Heartbeats
@@ -50,6 +50,7 @@ class NodeMachine:
         first_incarnation: int,
         image: MetadataImage,
         coordinators_max: int = 1_000,
+        queues_max: int = QUEUES_MAX,
         heartbeat_s: float = 0.1,
         voters: Sequence[int] = (),
         on_news: OnNews = lambda image, record: None,
@@ -62,7 +63,7 @@ class NodeMachine:
         self.pings: Pings = Pings(lambda: list(self._running), self._answering, outbox.emit)
         self.gateways: Gateways = Gateways(state, outbox)
         self.workers: Workers = Workers(node, workers_max, outbox, self.beats.in_touch)
-        self.companions: Companions = Companions(state, outbox, self.workers, coordinators_max)
+        self.companions: Companions = Companions(state, outbox, self.workers, coordinators_max, queues_max)
         self.replicas: Replicas = Replicas(
             state, outbox, self.beats, self.gateways, self.companions, self.workers, starts_max
         )

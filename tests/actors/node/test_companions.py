@@ -317,7 +317,7 @@ def test_a_queue_runs_on_demand_for_one_epoch_of_its_partitions_leader() -> None
 
 def test_queues_have_a_limit_of_their_own() -> None:
     host = with_jobs()
-    host.node.companions.coordinators_max = 2
+    host.node.companions.coordinators_max = host.node.companions.queues_max = 2
     for group in "abc":
         want_queue(host, group)
     assert [refused.group for refused in told(host, m.QueueRefused)] == ["c"]

@@ -171,8 +171,20 @@ def test_delayed_records_do_not_stall_the_others_until_memory_is_at_its_limit(
     while ranges := world.fetch(most=2):
         world.ack((*ranges[0][:2], RELEASE, ACCEPT))
     assert (world.machine.delayed.size, world.machine.end) == (delayed, 2 * delayed)
+    assert "fixed limit" in world.machine.blocking_limit(world.end)
     world.wait(60_000)
     assert len(world.fetch()) == 100
+
+
+@pytest.mark.parametrize("overtake", [False, True])
+def test_the_limit_on_locks_blocks_only_while_it_withholds_records(overtake: bool) -> None:
+    world = World(100, locks_max=100, overtake=overtake)
+    world.fetch()
+    assert world.machine.blocking_limit(world.end) == ""
+    world.append(1)
+    assert world.machine.blocking_limit(world.end) == "share.partition.max.record.locks"
+    world.ack((0, 0, ACCEPT))
+    assert world.machine.blocking_limit(world.end) == ""
 
 
 def test_holes_and_aborted_records_are_finished_without_a_delivery() -> None:
