@@ -11,6 +11,7 @@ from pathlib import Path
 from .. import messages as m
 from ..component import handles
 from ..lanes.bind import bind
+from ..lanes.intake import intake
 from ..lanes.lane import Lane
 from ..lanes.port_file import PortFile
 from ..runtime import reserve
@@ -90,6 +91,7 @@ class GatewayShell(Shell):
 
     def serve_port(self, sockets: list[socket.socket]) -> Port:
         """Take clients from now on."""
+        intake.requests = self.gateway.clients.load
         port = Port(self.gateway.clients, sockets)
         if self._number == 1:
             self._console_port = ConsolePort(self.gateway.cluster, port.admit_console)

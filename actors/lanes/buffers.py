@@ -34,7 +34,7 @@ class Pool:
     def __init__(self, limit: int = POOL_BYTES) -> None:
         self.loop: asyncio.AbstractEventLoop | None = None
         self._free: dict[int, list[memoryview]] = {}
-        self._limit = limit
+        self.limit: int = limit
         self._taken = False
         self._timer: asyncio.TimerHandle | None = None
         self.kept: int = 0
@@ -60,7 +60,7 @@ class Pool:
         size = len(buffer)
         if self.poisons:
             self.poison(buffer)
-        if size < POOLED_FROM or size & (size - 1) or self.kept + size > self._limit:
+        if size < POOLED_FROM or size & (size - 1) or self.kept + size > self.limit:
             return
         self._free.setdefault(size, []).append(buffer)
         self.kept += size

@@ -4,6 +4,10 @@ A connection that has not sent a whole frame may come from any program, so it ho
 frame waits, unread, for one of SLOTS places, and must then arrive in time. All unfinished frames together hold at most
 GATHERED_MAX. Beyond that, the connection with the oldest unfinished frame is closed. A client that sends at a decent
 rate never has the oldest frame.
+
+In a Gateway, a frame above FIRST_BYTES also waits, unread, until the memory for requests has room. Its whole size is
+then reserved. Any room is enough, so a frame that is larger than all of that memory passes too. A frame that stalls
+while others wait loses its reservation.
 """
 
 from __future__ import annotations
@@ -17,6 +21,10 @@ SLOTS = 4
 SLOT_S = 5.0
 RATE = 4 * 1024 * 1024
 GATHERED_MAX = 256 * 1024 * 1024
+# A frame has stalled if less than this part of it arrives in this time.
+STALL_PART, STALL_S = 0.05, 0.5
+# A frame is huge above this part of the memory for requests. Huge frames leave half of that memory to the others.
+HUGE_PART = 1 / 16
 
 
 class Taker(Protocol):
@@ -26,10 +34,23 @@ class Taker(Protocol):
     frames: int
 
     def proceed(self) -> None:
-        """Receive the large first frame now."""
+        """Receive the large frame now."""
 
     def close(self, reason: str) -> None:
         """Close the stream: its frame has taken too much time or memory."""
+
+
+class Requests(Protocol):
+    """The memory for requests. Whole frames hold ``bytes`` of it."""
+
+    bytes: int
+    limit: int
+
+    def begin_wait(self, who: object) -> None:
+        """A client begins to wait for this memory."""
+
+    def end_wait(self, who: object) -> None:
+        """That wait is over."""
 
 
 class Intake:
@@ -39,11 +60,18 @@ class Intake:
         self._slots = slots
         self._slot_s = slot_s
         self._gathered_max = gathered_max
+        # The first frames that wait for a place, and those that have one. A deadline begins when its frame is read.
         self._queue: dict[Taker, int] = {}
-        self._placed: dict[Taker, asyncio.TimerHandle] = {}
+        self._placed: dict[Taker, asyncio.TimerHandle | None] = {}
         # The bytes received of each unfinished frame, oldest frame first.
         self._gathering: dict[Taker, int] = {}
         self._gathered = 0
+        self.requests: Requests | None = None
+        # The sizes of the frames that wait for memory, and of those that have reserved it.
+        self.waiting: dict[Taker, int] = {}
+        self._reservations: dict[Taker, int] = {}
+        self._reserved = self._reserved_by_huge = 0
+        self._watches_stalls = False
 
     def begin(self, stream: Taker, size: int) -> bool:
         """Whether a frame of this size may be received now. If not, ``proceed`` is called later."""
@@ -51,8 +79,13 @@ class Intake:
             if len(self._placed) >= self._slots:
                 self._queue[stream] = size
                 return False
-            self._place(stream, size)
-        self._gathering[stream] = 0
+            self._placed[stream] = None
+        if self.requests is not None and not self._has_room(self.requests, size):
+            self.waiting[stream] = size
+            self.requests.begin_wait(stream)
+            self._watch_stalls(stream.loop)
+            return False
+        self._reserve(stream, size)
         return True
 
     def grown(self, stream: Taker, have: int) -> None:
@@ -62,30 +95,99 @@ class Intake:
             return
         self._gathering[stream] = have
         self._gathered += have - before
-        while self._gathered > self._gathered_max:
+        while self._holds_too_much():
             oldest = next(iter(self._gathering))
-            oldest.close(f"unfinished frames hold more than {self._gathered_max} bytes, and this one is the oldest")
+            oldest.close(f"unfinished frames hold {self._gathered} bytes, and this one is the oldest")
 
     def end(self, stream: Taker) -> None:
-        """The frame is whole, or the connection has ended."""
+        """The frame was handed over, or the connection has ended."""
         self._queue.pop(stream, None)
         self._gathered -= self._gathering.pop(stream, 0)
-        timer = self._placed.pop(stream, None)
-        if timer is not None:
-            timer.cancel()
-            self._next()
+        if stream in self._reservations:
+            self._end_reservation(stream)
+        if self.waiting and self.requests is not None:
+            if self.waiting.pop(stream, 0):
+                self.requests.end_wait(stream)
+            self.admit_waiting()
+        if stream in self._placed:
+            if (timer := self._placed.pop(stream)) is not None:
+                timer.cancel()
+            self._place_next()
 
-    def _place(self, stream: Taker, size: int) -> None:
-        self._placed[stream] = stream.loop.call_later(
-            self._slot_s + size / RATE, stream.close, "a large first frame did not arrive in time"
-        )
+    def is_full(self) -> bool:
+        """Whether every frame above FIRST_BYTES would have to wait for memory."""
+        return self.requests is not None and not self._has_room(self.requests, 0)
 
-    def _next(self) -> None:
-        while self._queue and len(self._placed) < self._slots:
-            stream = next(iter(self._queue))
-            self._place(stream, self._queue.pop(stream))
-            self._gathering[stream] = 0
+    def admit_waiting(self) -> None:
+        """Let the frames in for which there is room now, the oldest first."""
+        requests = self.requests
+        assert requests is not None
+        admitted = []
+        for stream, size in self.waiting.items():
+            if self._has_room(requests, size):
+                self._reserve(stream, size)
+                admitted.append(stream)
+            elif self.is_full():
+                break
+        for stream in admitted:
+            del self.waiting[stream]
+            requests.end_wait(stream)
             stream.proceed()
+
+    def _place_next(self) -> None:
+        if self._queue:
+            stream = next(iter(self._queue))
+            if self.begin(stream, self._queue.pop(stream)):
+                stream.proceed()
+
+    def _has_room(self, requests: Requests, size: int) -> bool:
+        used = requests.bytes + self._reserved
+        if used >= requests.limit and not self._is_huge(size):
+            used -= max(self._reserved_by_huge - requests.limit // 2, 0)
+        return used < requests.limit
+
+    def _is_huge(self, size: int) -> bool:
+        return self.requests is not None and size > self.requests.limit * HUGE_PART
+
+    def _holds_too_much(self) -> bool:
+        if self._gathered > self._gathered_max:
+            return True
+        if self.requests is None or self._gathered <= self.requests.limit:
+            return False
+        # Only frames that have lost their reservations can add up to so much.
+        return self._gathered - max(self._gathering.values()) > 2 * self.requests.limit
+
+    def _reserve(self, stream: Taker, size: int) -> None:
+        self._gathering[stream] = 0
+        self._reservations[stream] = size
+        self._reserved += size
+        if self._is_huge(size):
+            self._reserved_by_huge += size
+        if stream in self._placed:
+            self._placed[stream] = stream.loop.call_later(
+                self._slot_s + size / RATE, stream.close, "a large first frame did not arrive in time"
+            )
+
+    def _end_reservation(self, stream: Taker) -> None:
+        size = self._reservations.pop(stream)
+        self._reserved -= size
+        if self._is_huge(size):
+            self._reserved_by_huge -= size
+
+    def _watch_stalls(self, loop: asyncio.AbstractEventLoop) -> None:
+        if self.waiting and not self._watches_stalls:
+            self._watches_stalls = True
+            progress = {stream: (stream.frames, self._gathering[stream]) for stream in self._reservations}
+            loop.call_later(STALL_S, self._end_stalled_reservations, loop, progress)
+
+    def _end_stalled_reservations(self, loop: asyncio.AbstractEventLoop, before: dict[Taker, tuple[int, int]]) -> None:
+        self._watches_stalls = False
+        for stream, (frames, had) in before.items():
+            size = self._reservations.get(stream)
+            if size and stream.frames == frames and self._gathering[stream] - had < size * STALL_PART:
+                self._end_reservation(stream)
+        self.admit_waiting()
+        self._watch_stalls(loop)
 
 
 intake: Intake = Intake()

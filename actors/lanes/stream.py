@@ -170,6 +170,9 @@ class FrameStream:
         while budget > 0 and self._registered:
             part, frames = self._part, self.frames
             most = self._head if part is None else self._need - self._have
+            if most == SCRATCH and part is None and not self.trusted and intake.is_full():
+                # Frames that arrive whole in scratch would not wait for memory.
+                most = TURN_SMALL
             data: bytes | memoryview = b""
             try:
                 if part is not None:
@@ -266,9 +269,10 @@ class FrameStream:
                 self._begin(head, need)
                 return
         self._part = None
+        self._hand_over(Frame(part[: self._need], part))
+        # Only now, so that the frame's memory is counted without a gap.
         if not self.trusted:
             intake.end(self)
-        self._hand_over(Frame(part[: self._need], part))
 
     def _hand_over(self, frame: Frame) -> None:
         self.frames += 1

@@ -24,6 +24,7 @@ from logeion import host
 from logeion.log.disk import loop_guard
 
 from .. import messages as m
+from ..lanes.buffers import pool
 from ..lanes.cluster_tls import ClusterTls
 from ..lanes.lane import introduce, socket_path
 from ..lanes.lane_table import LaneTable
@@ -94,6 +95,7 @@ class ActorProcess(Actor):
         try:
             supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
             config = Config.decode(self._spec.config)
+            pool.limit = config.memory().free_buffers(reserve.worker_count(config))
             path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)
             lane_table = reserve.retrying(config.node.data_dir, lambda: LaneTable(loop, path, tls))
             system = System(loop, config, lane_table)

@@ -42,6 +42,11 @@ DOUBTFUL = 16 * 1024 * 1024
 _allowance = cache(host.allowance)
 
 
+def worker_count(config: Config) -> int:
+    """The most workers that the node has on this host."""
+    return config.workers(*_allowance())
+
+
 def headroom(setting: int, disk_bytes: int) -> int:
     """The free space that producers must leave: ``storage.reserve_bytes``, or less on a small disk."""
     return min(setting, disk_bytes // 16)
@@ -51,7 +56,7 @@ def for_journal(config: Config, disk_bytes: int) -> int:
     """The most that a worker's two journals hold together. All workers get up to three quarters of the largest file."""
     if not config.storage.reserve_bytes:
         return 2 * journal.FULL_BYTES
-    share = headroom(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // config.workers(*_allowance())
+    share = headroom(config.storage.reserve_bytes, disk_bytes) * 3 // 8 // worker_count(config)
     return min(share, 2 * journal.FULL_BYTES) // journal.STEP_BYTES * journal.STEP_BYTES
 
 
@@ -72,7 +77,7 @@ def fill(data_dir: str, config: Config) -> None:
         free, disk_bytes = files.space(data_dir)
         half = headroom(config.storage.reserve_bytes, disk_bytes) // 2
         base = min(BASE + EACH * len(os.listdir(data_dir)), half) // PIECE * PIECE
-        full = min(base + config.workers(*_allowance()) * for_journal(config, disk_bytes), half) // PIECE * PIECE
+        full = min(base + worker_count(config) * for_journal(config, disk_bytes), half) // PIECE * PIECE
         status = os.fstat(fd)
         # ``cp`` makes holes of the allocated blocks. ZFS counts written blocks late, but they are no zeros.
         sparse = status.st_blocks * 512 < status.st_size // 2 and not any(os.pread(fd, HEAD, status.st_size // 2))

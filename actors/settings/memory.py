@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+SETTING = "node.memory_bytes"
 MIB = 1024 * 1024
 # The budget of settings that no command has fitted to a host, as in the simulator.
 AMPLE = 2**40

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from concurrent.futures import Executor
+from typing import TypeVar
 
 from logeion.log.reading.view import ByteRange
 from logeion.wire.buffers import FileRange
@@ -22,9 +23,11 @@ PIECE = 524_288
 
 THREADS = 2
 
+Range = TypeVar("Range", bound=ByteRange | FileRange)
+
 
 class ColdReads:
-    """The threads for cold reads, shared by all readers of a process. Each ``warm`` has one piece under way at a time,
+    """The threads for cold reads, shared by all readers of a process. Each ``load`` has one piece under way at a time,
     so that the readers take turns."""
 
     def __init__(self, system: System) -> None:
@@ -34,20 +37,26 @@ class ColdReads:
 
     def warm(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> bool:
         """Whether all of these slices can be sent now; if not, ``done`` is called in the loop once they can."""
+        if missing := self.missing(slices):
+            self.load(missing, done)
+        return not missing
+
+    def missing(self, slices: Sequence[Range]) -> list[Range]:
+        """The slices that are not wholly in the page cache."""
         is_cached = self._files.is_cached
-        missing = [piece for piece in slices if not is_cached(piece.fd, piece.position, piece.size)]
-        if not missing:
-            return True
+        return [piece for piece in slices if not is_cached(piece.fd, piece.position, piece.size)]
+
+    def load(self, slices: Sequence[ByteRange | FileRange], done: Callable[[], None]) -> None:
+        """Bring these slices into the page cache, and then call ``done`` in the loop."""
         if self._threads is None:
             self._threads = self._system.threads(THREADS, "cold")
         pieces = [
             (piece.fd, at, min(PIECE, piece.position + piece.size - at))
-            for piece in missing
+            for piece in slices
             for at in range(piece.position, piece.position + piece.size, PIECE)
         ]
         pieces.reverse()
         self._next(pieces, done)
-        return False
 
     def _next(self, pieces: list[tuple[int, int, int]], done: Callable[[], None]) -> None:
         threads = self._threads

@@ -9,6 +9,7 @@ from contextlib import closing
 from functools import partial
 
 from logeion.log.cleaner.compaction import compaction, is_due
+from logeion.log.config import LONG_MAX
 from logeion.log.disk.store import DamageError
 from logeion.log.log import Log
 from logeion.log.steps import Claim, Need, Steps, Syncs, Wait
@@ -54,9 +55,11 @@ class Compaction(Component):
         sync: Callable[[], None],
         fatal: Callable[[StorageError], object],
         room: Callable[[], int],
+        map_bytes: int = LONG_MAX,
     ) -> None:
         super().__init__(loop)
         self._room = room
+        self._map_bytes = map_bytes
         # Until that time, a compaction begins only with more room than this.
         self._too_little, self._too_little_until = 0.0, float("-inf")
         self.pacer = pacer
@@ -100,7 +103,8 @@ class Compaction(Component):
             if self._log.failed is not None or (self._may_fit() and is_due(self._log, self._now_ms())):
                 with Claim("a map of keys") as claim:
                     yield claim
-                    yield from self._while_room(self._off_loop(compaction(self._log, self._now_ms())))
+                    steps = compaction(self._log, self._now_ms(), map_bytes=self._map_bytes)
+                    yield from self._while_room(self._off_loop(steps))
         except StorageError as error:
             log.warning("compaction of %s: %s", self._name, error)
             if self._log.failed is not None or isinstance(error, DamageError):

@@ -17,6 +17,7 @@ from ..lanes.alarm import Alarm
 from ..messages import RemoteTier, Slice
 from ..runtime.actor_scope import ignore
 from ..runtime.pacer import Line
+from ..runtime.reserve import worker_count
 from ..runtime.system import System
 from .compaction import Compaction
 from .disk_jobs import DiskJobs
@@ -69,6 +70,7 @@ class Upkeep:
             sync=syncer.background,
             fatal=fatal,
             room=partial(_for_compaction, self.room),
+            map_bytes=system.config.memory().compaction(worker_count(system.config)),
         )
         self._log = of
         self._loop = loop

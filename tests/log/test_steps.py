@@ -53,6 +53,19 @@ def test_a_thinned_batch_equals_a_new_one(records: list[Record], chance: random.
     assert made == build_batch(kept, base_offset=0, last_offset=len(records) - 1, delete_horizon_ms=horizon)
 
 
+def test_a_smaller_share_of_memory_takes_more_rounds() -> None:
+    rounds = []
+    for map_bytes in 10_000, 100:
+        log = _log(MemoryDisk(), max_decoded_records=1)
+        for number in range(30):
+            put(log, build_batch([Record(0, NOW, b"%d" % (number % 20), b"%d" % number)]))
+        settle(log)
+        expected = table(log)
+        rounds.append(len({log.store.read(names.CLEANER, 100) for _ in compaction(log, NOW, map_bytes=map_bytes)}))
+        assert table(log) == expected
+    assert rounds[0] == 1 < rounds[1]
+
+
 @pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(20))
 def test_rounds_that_end_inside_segments_and_are_interrupted_change_no_keys_value(seed: int) -> None:

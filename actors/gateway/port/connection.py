@@ -178,7 +178,7 @@ class Clients:
         # Is called with each connection that has closed.
         self.on_lost: Callable[[Connection], object] = lambda connection: None
         self.turn_end: TurnEnd = TurnEnd(cluster.loop)
-        self.load: Load = Load()
+        self.load: Load = Load(cluster.config.memory().requests, cluster.limit_reports)
         self.limits: NodeLimits = NodeLimits(cluster)
         self.failed_logins: dict[str, int] = {listener.label: 0 for listener in cluster.config.listeners.all()}
 
@@ -235,6 +235,8 @@ class Connection(Responder):
         # Whether a large Produce or Fetch is being started. A client with acks=0 may have closed its end already.
         self._starting = False
         self._load = clients.load
+        # Whether this connection has as many requests or bytes in flight as it may.
+        self._at_limit = False
         self._handlers = clients.handlers
         # Made at the first request after the cluster has got a quota.
         self._throttle: Throttle | None = None
@@ -286,6 +288,7 @@ class Connection(Responder):
     def _lost(self, reason: str) -> None:
         self.closed = True
         self._load.forget(self._regulate)
+        self.cluster.limit_reports.end_wait(self)
         log.debug("connection %s of %s closed: %s", self.peer, self.client_id, reason)
         exchanges = self._exchanges.copy()
         self._exchanges.clear()
@@ -346,7 +349,11 @@ class Connection(Responder):
 
     def _regulate(self) -> None:
         """Stop reading while too much is under way; otherwise read on."""
-        busy = self._starting or self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
+        at_limit = self._in_flight > self._bytes_max or len(self._exchanges) >= self._requests_max
+        if at_limit != self._at_limit:
+            self._at_limit = at_limit
+            self._report_limit()
+        busy = self._starting or at_limit
         if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
             self._stream.pause_reading()
         elif self._load.full:
@@ -354,6 +361,15 @@ class Connection(Responder):
             self._load.wait(self._regulate)
         else:
             self._stream.resume_reading()
+
+    def _report_limit(self) -> None:
+        reports = self.cluster.limit_reports
+        if not self._at_limit:
+            reports.end_wait(self)
+        elif self._in_flight > self._bytes_max:
+            reports.begin_wait(self, "limits.in_flight_bytes", "a connection has too many bytes in flight")
+        else:
+            reports.begin_wait(self, "limits.in_flight_requests", "a connection has too many unanswered requests")
 
     def _start_next(self) -> bool:
         exchange = self._exchanges[-self._unstarted]

@@ -29,7 +29,7 @@ from ..core.lane_errors import QUEUE, as_kafka
 from ..core.pace import SMALL, paced
 from ..core.requests import error_text
 from ..port.connection import Connection, Exchange
-from ..records.fetch import LONGEST_MS, RESPONSE_MAX
+from ..records.fetch import LONGEST_MS
 from ..records.partitions import Partitions
 from ..records.tails import BATCH_MAX
 from .links import START_S, QueueLink, Ranges
@@ -183,7 +183,7 @@ class FetchCall(ShareCall):
         self._new = new
         self._exact = request.share_acquire_mode == apis.RECORD_LIMIT
         self._records_left = request.max_records
-        self._bytes_left = min(request.max_bytes, RESPONSE_MAX)
+        self._bytes_left = min(request.max_bytes, self._partitions.response_max)
         now = self._cluster.loop.time()
         # Until when the fetch waits for records, and until when for a Queue that starts.
         self._wait_until = now + (min(request.max_wait_ms, LONGEST_MS) / 1000 if request.min_bytes > 0 else 0)
@@ -391,7 +391,9 @@ class FetchCall(ShareCall):
         self._finish()
         self._busy, self._exchange.on_closed = True, None
         send = partial(self._exchange.answer, response, self._release if self._slices else None)
-        if not self._slices or self._partitions.cold.warm(self._slices, send):
+        if self._slices and (missing := self._partitions.cold.missing(self._slices)):
+            self._partitions.loaded.load(self._exchange, self._slices, missing, send)
+        else:
             send()
 
     def _abandon(self) -> None:
@@ -408,6 +410,7 @@ class FetchCall(ShareCall):
             self._worker.hurry = None
 
     def _release(self) -> None:
+        self._partitions.loaded.release(self._exchange)
         slices, self._slices = self._slices, []
         for piece in slices:
             piece.release()

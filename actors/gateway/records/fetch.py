@@ -2,7 +2,7 @@
 
 Each attempt reads all that was committed when the fetch came, as a rule without a request to the leader (``sources``).
 ``visibility`` decides what the client may be told of each partition. A fetch that finds too little waits at its sources
-until ``min_bytes`` are there or ``max_wait_ms`` is over.
+until ``min_bytes`` are there or ``max_wait_ms`` is over. Records that do not fit into the response count too.
 
 A ``read_committed`` fetch ends at the last stable offset. It gets the records of aborted transactions too, with a list
 of these transactions, and the client drops them.
@@ -59,6 +59,7 @@ from .visibility import (
     STALE,
     UNCONFIRMED,
     Action,
+    Freshness,
     Leadership,
     Question,
     Watermark,
@@ -71,8 +72,6 @@ STORAGE_ERROR_SINCE: Final = 6
 
 READ_COMMITTED: Final = 1
 
-# The most bytes of records in one response, whatever the client asks for (Kafka's fetch.max.bytes of the broker).
-RESPONSE_MAX: Final = 57_671_680
 # The most partitions with records in one response. Each holds a file open until its records are sent.
 SLICES_MAX: Final = 2_048
 
@@ -182,8 +181,9 @@ class FetchCall(WaitingFetch):
     def _conclude(self, reading: _Reading) -> None:
         """Ask what the attempt has left open, or wait for records, or answer."""
         cluster = self.cluster
-        enough = reading.size >= self.request.min_bytes or len(reading.slices) == SLICES_MAX or self.visit.empty
-        must_answer = reading.failed or reading.final or reading.remote
+        available = reading.size + reading.left_out
+        enough = available >= self.request.min_bytes or len(reading.slices) == SLICES_MAX or self.visit.empty
+        must_answer = reading.failed or reading.final or reading.complete
         waits = not (enough or must_answer) and cluster.now_ms() < self.deadline_ms
         # No question delays records that are ready to leave.
         may_ask = waits or not (must_answer or reading.size > 0)
@@ -218,7 +218,9 @@ class FetchCall(WaitingFetch):
         return reading.beyond_end or not (self.patient or self.cluster.confirmation.since(self.began))
 
     def _send_warm(self, reading: _Reading) -> None:
-        if not reading.slices or self.partitions.cold.warm(reading.slices, partial(self._send, reading)):
+        if reading.slices and (missing := self.partitions.cold.missing(reading.slices)):
+            self.partitions.loaded.load(self.exchange, reading.slices, missing, partial(self._send, reading))
+        else:
             self._send(reading)
 
     def _send(self, reading: _Reading) -> None:
@@ -301,11 +303,13 @@ class LargeFetchCall(FetchCall):
         self._spawn(self._warm_in_steps(reading))
 
     async def _warm_in_steps(self, reading: _Reading) -> None:
+        missing: list[ByteRange] = []
         async for at in paced(range(0, len(reading.slices), SMALL)):
-            warm = asyncio.Event()
-            if not self.partitions.cold.warm(reading.slices[at : at + SMALL], warm.set):
-                await warm.wait()
-        self._send(reading)
+            missing += self.partitions.cold.missing(reading.slices[at : at + SMALL])
+        if missing:
+            self.partitions.loaded.load(self.exchange, reading.slices, missing, partial(self._send, reading))
+        else:
+            self._send(reading)
 
 
 class _Reading:
@@ -314,12 +318,13 @@ class _Reading:
     __slots__ = (
         "beyond_end",
         "call",
+        "complete",
         "counted",
         "failed",
         "final",
         "leaders_to_ask",
         "leadership",
-        "remote",
+        "left_out",
         "response",
         "size",
         "slices",
@@ -333,8 +338,10 @@ class _Reading:
         self.final = final
         self.leadership = leadership
         self.failed = False
-        # Whether a slice is of a remote chunk. Waiting would not make it longer.
-        self.remote = False
+        # Whether waiting would be of no use: the response is full, or a slice is of a closed segment or a remote chunk.
+        self.complete = False
+        # The readable bytes that did not fit. They are counted only while the response is below ``min_bytes``.
+        self.left_out = 0
         # The results whose remote records cannot be read now. The fetch still waits, because the store may come back.
         self.store_failed: list[FetchedPartition] = []
         self.size = 0
@@ -414,30 +421,13 @@ class _Reading:
         call = self.call
         link = call.partitions.led(route, asked.partition)
         if link is None:
-            topic = route.topic
-            if call.rack and (followed := call.partitions.follower_reads.source(topic, asked, call.rack)) is not None:
-                return self._read_followed(name, followed, asked, result)
-            code = call.cluster.leader_code(topic.topic_id, asked.partition)
-            raise errors.for_code(code)(f"partition {topic.name}-{asked.partition}")
-        epoch = link.led_epoch
-        if asked.current_leader_epoch not in (epoch, -1) and (
-            error := check_client_epoch(asked.current_leader_epoch, epoch)
-        ):
-            raise error
-        if link.offline is not None:
-            raise link.offline.with_traceback(None)  # the traceback would grow with each request
-        source = link.source
+            return self._read_not_led(name, route, asked, result)
+        epoch, source = link.led_epoch, link.source
+        if asked.current_leader_epoch not in (epoch, -1) or link.offline is not None:
+            _check_leader(link, asked)
         answered = call.heard.get(link.key) if call.heard else None
-        if source.live or source.look() or answered:
-            freshness = LIVE if source.live else CHECKED
-        else:
-            freshness = BEHIND if source.deferred else STALE
-            # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
-            link.need()
-        if answered is None and not self.final and (link.lane is not None or link.reachable):
-            question = POSSIBLE
-        else:
-            question = Question.ANSWERED if answered and link.lane is not None else Question.IMPOSSIBLE
+        freshness = LIVE if source.live else _refresh_state(link, answered)
+        question = self._question_to_leader(link, answered)
         state, offset = source.state, asked.fetch_offset
         if call.rack and self._redirects(source, offset, result):
             return True
@@ -451,21 +441,44 @@ class _Reading:
             assert state is not None
             if watermark is SHOWN or not _regains_watermark(route, asked.partition, state):
                 self._take(source, state, asked, result)
-        elif action is Action.OUT_OF_RANGE:
+        else:
+            self._refuse_or_postpone(action, link, offset)
+        self._wait_at(source)
+        if watermark is not SHOWN and not result.records:
+            self._withhold_watermark(watermark, result)
+        return True
+
+    def _read_not_led(self, name: str, route: Route, asked: AskedPartition, result: FetchedPartition) -> bool:
+        """``_read`` for a partition that this node does not lead. Raises ``KafkaError`` unless a follower may serve."""
+        call, topic = self.call, route.topic
+        if call.rack and (followed := call.partitions.follower_reads.source(topic, asked, call.rack)) is not None:
+            return self._read_followed(name, followed, asked, result)
+        code = call.cluster.leader_code(topic.topic_id, asked.partition)
+        raise errors.for_code(code)(f"partition {topic.name}-{asked.partition}")
+
+    def _question_to_leader(self, link: Link, answered: bool | None) -> Question:
+        """Whether the leader can still be asked for its state. ``answered`` is None if this fetch has not asked."""
+        if answered is None and not self.final and (link.lane is not None or link.reachable):
+            return POSSIBLE
+        return Question.ANSWERED if answered and link.lane is not None else Question.IMPOSSIBLE
+
+    def _refuse_or_postpone(self, action: Action, link: Link, offset: int) -> None:
+        """Raise the partition's ``KafkaError``, or note whom to ask before the next attempt."""
+        if action is Action.OUT_OF_RANGE:
             raise errors.OffsetOutOfRangeError(f"offset {offset} is not in the log")
-        elif action is Action.ASK_LEADER:
+        if action is Action.ASK_LEADER:
             self.leaders_to_ask.append(link)
         elif action is Action.ASK_QUORUM:
             self.beyond_end = True
-        elif action is Action.AWAIT_LEADER and call.cluster.now_ms() >= call.deadline_ms:
+        elif action is Action.AWAIT_LEADER and self.call.cluster.now_ms() >= self.call.deadline_ms:
             raise errors.NotLeaderOrFollowerError("the partition's leader is not ready yet")
-        self._wait_at(source)
-        if watermark is not SHOWN and not result.records:
-            if watermark is Watermark.HIDDEN:
-                result.high_watermark = result.last_stable_offset = -1
-            else:
-                self.unconfirmed.append(result)
-        return True
+
+    def _withhold_watermark(self, watermark: Watermark, result: FetchedPartition) -> None:
+        """Hide the high watermark now, or when the response leaves without the quorum's confirmation."""
+        if watermark is Watermark.HIDDEN:
+            result.high_watermark = result.last_stable_offset = -1
+        else:
+            self.unconfirmed.append(result)
 
     def _redirects(self, source: Source, offset: int, result: FetchedPartition) -> bool:
         """Whether the client is sent to a follower in its rack. The response then leaves at once, as after an error."""
@@ -507,8 +520,10 @@ class _Reading:
         offset = asked.fetch_offset
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
         request = self.call.request
-        limit = min(asked.partition_max_bytes, min(request.max_bytes, RESPONSE_MAX) - self.size)
+        room = min(request.max_bytes, self.call.partitions.response_max) - self.size
+        limit = min(asked.partition_max_bytes, room)
         if (limit <= 0 and self.size) or len(self.slices) == SLICES_MAX:
+            self.complete |= room <= 0
             return
         committed = request.isolation_level == READ_COMMITTED
         if self.size < FROM_MEMORY_MAX and not (committed and state.last_abort >= offset):
@@ -532,20 +547,54 @@ class _Reading:
                 self.size += len(empty)
                 result.records = empty
             return
-        if self.size and piece.size > limit:
+        taken = 0 if self.size and piece.size > limit else piece.size
+        if offset < state.local_start:
+            self.complete = True
+        elif self.size + taken < self.call.request.min_bytes:
+            self._count_left_out(state, piece, taken, committed)
+        if not taken:
             piece.release()
             return
         self.slices.append(piece)
-        self.remote |= offset < state.local_start
         result.aborted_transactions = aborted
         self.size += piece.size
         result.records = FileRange(piece.fd, piece.position, piece.size)
 
+    def _count_left_out(self, state: Advanced, piece: ByteRange, taken: int, committed: bool) -> None:
+        """Count the readable bytes behind the first ``taken`` bytes of this slice."""
+        held = committed and state.unstable_from >= 0
+        segment, end = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
+        room = min(self.call.request.max_bytes, self.call.partitions.response_max) - self.size
+        if piece.segment != segment or end - piece.position >= room:
+            self.complete = True
+        else:
+            self.left_out += end - piece.position - taken
+
     def release(self) -> None:
         """The response was sent, or will not be."""
+        self.call.partitions.loaded.release(self.call.exchange)
         slices, self.slices = self.slices, []
         for piece in slices:
             piece.release()
+
+
+def _check_leader(link: Link, asked: AskedPartition) -> None:
+    """Raise ``KafkaError`` if the client names another leader epoch, or the leader is offline."""
+    if error := check_client_epoch(asked.current_leader_epoch, link.led_epoch):
+        raise error
+    if link.offline is not None:
+        raise link.offline.with_traceback(None)  # the traceback would grow with each request
+
+
+def _refresh_state(link: Link, answered: bool | None) -> Freshness:
+    """Read the state file of a source that is not live. Returns how fresh the source's state is then."""
+    source = link.source
+    if source.look() or answered:
+        return LIVE if source.live else CHECKED
+    freshness = BEHIND if source.deferred else STALE
+    # Also if other partitions have records enough, so that this attempt asks no leader: the next fetch knows.
+    link.need()
+    return freshness
 
 
 def _regains_watermark(route: Route, index: int, state: Advanced) -> bool:

@@ -23,6 +23,7 @@ from ..transactions.routing import Transactions
 from .fetch_sessions import Sessions
 from .follower_reads import FollowerReads
 from .links import Link
+from .loaded_fetches import LoadedFetches
 from .produce_call import Outcomes
 from .sources import Sources
 from .timers import Timers
@@ -70,6 +71,9 @@ class Partitions:
         # By topic id.
         self.traffic: dict[str, Counters] = defaultdict(Counters)
         self.cold: ColdReads = ColdReads(system)
+        self.loaded: LoadedFetches = LoadedFetches(cluster, self.cold)
+        # The most bytes of records in one response, whatever the client asks for.
+        self.response_max: int = cluster.config.memory().fetch_response
         self.outcomes: Outcomes = Outcomes(cluster)
         # The routes by their topics' ids and names, for one version of the image.
         self._by_id: dict[str, Route] = {}

@@ -62,7 +62,7 @@ class Sources:
         shares = file_shares()
         self.descriptors: Descriptors = Descriptors(cluster.system.files, limit=shares.logs, later=cluster.after)
         self.bell: BellReader = BellReader(cluster.system.files, cluster.data_dir / "run", cluster.system.chance)
-        self.tails: Tails = Tails(cluster.after)
+        self.tails: Tails = Tails(cluster.after, cluster.config.memory().tails)
         self.remote: RemoteReads = RemoteReads(cluster.system, cluster.data_dir / "run")
         self.only_gateway: bool = cluster.config.node.gateways <= 1
         # The live sources, by their slots of the bell.

@@ -19,8 +19,8 @@ BATCH_MAX: Final = 32 * 1024
 READ_MAX: Final = 256 * 1024
 # The most bytes that are read from a segment into a tail at once.
 REFILL_MAX = 64 * 1024
-# A generation ends after this time, or at this size. All tails together hold two generations at most.
-GENERATION_S, GENERATION_BYTES = 1.0, 8 * 1024 * 1024
+# A generation ends after this time, or at half of the tails' limit. All tails together hold two generations at most.
+GENERATION_S = 1.0
 # What a batch takes in memory besides its bytes.
 OVERHEAD: Final = 100
 
@@ -57,9 +57,10 @@ class Tail:
 
 
 class Tails:
-    """Keeps all tails of a gateway within their bounds. ``later`` is ``Component.after``."""
+    """Keeps all tails of a gateway within ``limit`` bytes. ``later`` is ``Component.after``."""
 
-    def __init__(self, later: Callable[[float, Callable[[], None]], object]) -> None:
+    def __init__(self, later: Callable[[float, Callable[[], None]], object], limit: int) -> None:
+        self._generation_bytes = limit // 2
         self._later = later
         self._filled: dict[Tail, None] = {}
         self._young_bytes = 0
@@ -75,7 +76,7 @@ class Tails:
         tail.batches.append(batch)
         self._filled[tail] = None
         self._young_bytes += len(batch) + OVERHEAD
-        if self._young_bytes >= GENERATION_BYTES:
+        if self._young_bytes >= self._generation_bytes:
             self._age()
         if not self._planned:
             self._plan()

@@ -39,7 +39,7 @@ from ..restart.snapshots import drop_merged
 from ..steps import Steps, Syncs, T
 from .compacted_batch import emptied, map_keys, rebuilt, thinned
 from .compacted_transactions import CompactedTransactions
-from .offset_map import SPAN_MAX, OffsetMap
+from .offset_map import KEY_BYTES, SPAN_MAX, OffsetMap
 
 # Output is written in pieces of about this size.
 _PIECE = 1 << 20
@@ -51,10 +51,11 @@ _GROUP_MAX = 100
 QUIET_MS = 15_000
 
 
-def compaction(log: Log, now_ms: int) -> Steps[None]:
+def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[None]:
     """Compaction in short steps; between the steps the log may append, roll and be read.
 
-    A truncation, a reset or retention between two steps ends the compaction early. Raises ``StorageError``.
+    A truncation, a reset or retention between two steps ends the compaction early. ``map_bytes`` limits the map of
+    keys. Raises ``StorageError``.
     """
     log.lock.check_usable()
     if not _is_compacted(log):
@@ -75,7 +76,8 @@ def compaction(log: Log, now_ms: int) -> Steps[None]:
     # After a truncation the checkpoint may lie inside a batch.
     if (found := _between(log, begin, end)[0].locate(begin)) is not None:
         begin = min(begin, found[1].base_offset)
-    with closing(_rounds(log, begin, end, now_ms)) as steps:
+    keys = min(log.config.compaction_keys, map_bytes // KEY_BYTES)
+    with closing(_rounds(log, begin, end, keys, now_ms)) as steps:
         for need in steps:
             yield need
             if log.generation != generation or log.start_offset != start or first not in log.segments or log.tier.is_on:
@@ -86,14 +88,14 @@ def _is_compacted(log: Log) -> bool:
     return log.config.compact and not log.tier.is_on
 
 
-def _rounds(log: Log, begin: int, end: int, now_ms: int) -> Steps[None]:
+def _rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[None]:
     while begin < end:
         transactions = CompactedTransactions()
         for aborted in log.aborts.ending_from(0):
             transactions.add(aborted)
             yield None
         # The map must have room for any one batch, or no round would get past that batch.
-        room = min(end - begin, max(log.config.compaction_keys, log.config.max_decoded_records))
+        room = min(end - begin, max(keys, log.config.max_decoded_records))
         with closing(OffsetMap(begin, room)) as latest:
             yield from _map(log, latest, transactions, end)
             segments = _between(log, 0, latest.end)

@@ -11,6 +11,8 @@ from hashlib import blake2b
 
 # The digest of a key, and the distance of its offset from the map's base, plus one. A free slot has 0 there.
 ENTRY = struct.Struct("<12sI")
+# What a key takes, with its part of the free slots.
+KEY_BYTES = 22
 SPAN_MAX = 2**32 - 1
 # So many neighbouring offsets share one mark.
 _BLOCK = 256

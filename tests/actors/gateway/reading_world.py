@@ -127,6 +127,7 @@ class Gateway:
         wait_ms: int = 0,
         session: tuple[int, int] = (0, -1),
         small: bool = True,
+        connection: Any = None,
         **options: Any,
     ) -> Client:
         asked = [
@@ -140,7 +141,7 @@ class Gateway:
             topics=[apis.FetchTopic(topic=NAME, partitions=asked)] if asked else [],
             **{"min_bytes": 1, "max_bytes": 1 << 20} | options,
         )
-        return Client(self.state, fetch, request, small=small)
+        return Client(self.state, fetch, request, small=small, connection=connection)
 
     async def end(self, offset: int, index: int = 0) -> int:
         """The high watermark that a fetch at this offset is told."""

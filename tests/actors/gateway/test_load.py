@@ -5,18 +5,23 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors.gateway.port.load import Load
 from logeion.actors.lanes.buffers import Frame
+from logeion.actors.lanes.intake import intake
+from logeion.actors.settings.config import LimitsSection
 from tests.actors.gateway.gateway_world import ORDERS
 from tests.actors.gateway.test_poisoned_buffers import IN_FLIGHT, Node, contents, request
 from tests.harness.async_polling import until
 
 
+@pytest.mark.plain_build
 def test_whoever_waits_for_room_is_called_once_when_there_is_some() -> None:
-    load = Load(100)
+    load = Load(100, Mock())
     called: list[str] = []
     a, b = (lambda: called.append("a")), (lambda: called.append("b"))
     load.add(60)
@@ -48,10 +53,13 @@ def test_a_frame_says_once_that_it_is_not_needed_any_more() -> None:
     assert ended == [1]
 
 
-def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_leader(tmp_path: Path) -> None:
+def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_leader(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def run() -> None:
         node = Node(tmp_path)
-        node.gateway.clients.load = Load(2_000_000)
+        node.gateway.clients.load.limit = 2_000_000
+        monkeypatch.setattr(intake, "requests", node.gateway.clients.load)
         await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.partitions.links)
         for lane in node.leader._listener.lanes:
             lane._multiplexer._stream.pause_reading()
@@ -67,16 +75,42 @@ def test_connections_stop_reading_while_too_much_of_all_of_them_waits_for_a_lead
         for _ in range(100):
             await asyncio.sleep(0.001)
             highest = max(highest, node.gateway.clients.load.bytes)
-        # One frame a connection may have been on its way in.
-        assert highest < 2_000_000 + 30 * 400_000 < sum(map(len, (request(p, n) for p in range(30) for n in range(5))))
+        # Frames that are huge for this limit leave half of it to the others. One of each kind may exceed its part.
+        assert (
+            highest
+            < 3_000_000 + 400_000 + 125_000
+            < sum(map(len, (request(p, n) for p in range(30) for n in range(5))))
+        )
+        assert {setting for _, setting, _ in node.gateway.cluster.limit_reports.waits.values()} == {"node.memory_bytes"}
         for lane in node.leader._listener.lanes:
             lane._multiplexer._stream.resume_reading()
         await asyncio.gather(*sending)
         await until(lambda: node.leader.log.end_offset == IN_FLIGHT * len(clients))
         assert contents(node.leader.log) == {producer: list(range(IN_FLIGHT)) for producer in range(len(clients))}
         await until(lambda: node.gateway.clients.load.bytes == 0)
+        assert not node.gateway.cluster.limit_reports.waits
         for sock in clients:
             sock.close()
+        await until(lambda: node.connections == 0)
+        node.close()
+
+    asyncio.run(asyncio.wait_for(run(), 200))
+
+
+@pytest.mark.parametrize("setting", ["in_flight_bytes", "in_flight_requests"])
+def test_a_connection_at_its_own_limit_is_reported_until_it_goes_on(tmp_path: Path, setting: str) -> None:
+    async def run() -> None:
+        node = Node(tmp_path)
+        cluster = node.gateway.cluster
+        cluster.config = replace(cluster.config, limits=LimitsSection(**{setting: 1}))
+        await until(lambda: node.leader._listener.lanes and (ORDERS, 0) in node.gateway.partitions.links)
+        [lane] = node.leader._listener.lanes
+        lane._multiplexer._stream.pause_reading()
+        with await node.client() as sock:
+            await node.loop.sock_sendall(sock, request(0, 0))
+            await until(lambda: [wait[1] for wait in cluster.limit_reports.waits.values()] == [f"limits.{setting}"])
+            lane._multiplexer._stream.resume_reading()
+            await until(lambda: not cluster.limit_reports.waits)
         await until(lambda: node.connections == 0)
         node.close()
 

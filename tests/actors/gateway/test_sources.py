@@ -394,11 +394,12 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
 def test_a_client_that_leaves_while_its_records_come_from_the_disk_is_not_answered(tmp_path: Path) -> None:
     async def body(node: Node, reads: Gateway) -> None:
         await reads.produce()
-        warm = reads.state.partitions.cold.warm = Mock(return_value=False)
+        reads.files.is_cached = Mock(return_value=False)
+        load = reads.state.partitions.cold.load = Mock()
         client = reads.fetch({0: 0})
-        await until(lambda: warm.called)
+        await until(lambda: load.called)
         client.leave()
-        [piece], send = warm.call_args.args
+        [piece], send = load.call_args.args
         with patch.object(type(piece), "release", autospec=True, side_effect=type(piece).release) as release:
             send()
         assert release.call_count == 1 and not client.answers

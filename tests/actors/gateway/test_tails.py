@@ -3,12 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from unittest import mock
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from logeion.actors.gateway.records import tails as module
 from logeion.actors.gateway.records.tails import OVERHEAD, READ_MAX, Tail, Tails
 from logeion.wire.records import Record, build_batch
 
@@ -18,7 +16,7 @@ ANY_SIZE = 1 << 30
 def filled(*batches: tuple[int, int, int, bytes]) -> tuple[Tail, list[Callable[[], None]]]:
     """A tail that got these (epoch, base, end, bytes), and the timers that are set."""
     timers: list[Callable[[], None]] = []
-    tail, tails = Tail(), Tails(lambda _, due: timers.append(due))
+    tail, tails = Tail(), Tails(lambda _, due: timers.append(due), 16 << 20)
     for batch in batches:
         tails.add(tail, *batch)
     return tail, timers
@@ -49,7 +47,7 @@ def test_bytes_of_a_segment_are_taken_up_to_the_first_gap_or_damage() -> None:
     backwards = second[:23] + b"\xff" * 4 + second[27:]
     for rest in (second, first, third, backwards, bytes(100), *(second[:size] for size in range(len(second)))):
         tail = Tail()
-        Tails(lambda *_: None).add_read(tail, 1, 5, first + rest)
+        Tails(lambda *_: None, 16 << 20).add_read(tail, 1, 5, first + rest)
         assert tail.batches == ([first, second] if rest == second else [first])
 
 
@@ -67,10 +65,9 @@ steps = st.tuples(st.integers(0, 1), st.sampled_from([*["add"] * 5, "unseen", "c
 
 @settings(max_examples=100, deadline=None, database=None)
 @given(steps=st.lists(steps, max_size=25))
-@mock.patch.object(module, "GENERATION_BYTES", 4 * OVERHEAD)
 def test_a_tail_gives_what_the_log_has_or_nothing(steps: list[tuple[int, str, int]]) -> None:
     timers: list[Callable[[], None]] = []
-    tails, both, epochs = Tails(lambda _, due: timers.append(due)), (Tail(), Tail()), [0, 0]
+    tails, both, epochs = Tails(lambda _, due: timers.append(due), 8 * OVERHEAD), (Tail(), Tail()), [0, 0]
     logs: list[list[tuple[int, int, bytes]]] = [[], []]
     for number, (index, what, count) in enumerate(steps):
         log, tail = logs[index], both[index]

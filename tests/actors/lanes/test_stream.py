@@ -12,6 +12,7 @@ import struct
 from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -261,6 +262,25 @@ def test_unfinished_frames_beyond_the_limit_end_the_oldest(monkeypatch: pytest.M
         await until(lambda: all(len(end.frames) == 2 for end in ends[1:]))
         for end in ends + senders:
             end.stream.close("done")
+
+    run(body)
+
+
+def test_a_frame_that_would_fit_into_one_read_waits_for_memory_too(fresh_intake: Intake) -> None:
+    async def body() -> None:
+        requests = fresh_intake.requests = Mock(bytes=0, limit=1 << 20)
+        sender, sock = socket.socketpair()
+        end = End(sock, trusted=False)
+        sender.sendall(framed(bytes(30_000)))
+        await until(lambda: end.frames)
+        requests.bytes = requests.limit
+        sender.sendall(framed(bytes(30_000)))
+        await until(lambda: fresh_intake.waiting)
+        requests.bytes = 0
+        fresh_intake.admit_waiting()
+        await until(lambda: end.frames == [bytes(30_000)] * 2)
+        end.stream.close("done")
+        sender.close()
 
     run(body)
 

@@ -1,0 +1,74 @@
+"""Large frames wait for the memory for requests, and stalled ones do not keep it."""
+
+from __future__ import annotations
+
+from unittest.mock import Mock
+
+import pytest
+
+from logeion.actors.lanes.intake import Intake
+
+LIMIT = 1_600
+
+
+class Clients:
+    def __init__(self) -> None:
+        self.intake, self.loop = Intake(), Mock()
+        self.requests = self.intake.requests = Mock(bytes=0, limit=LIMIT)
+
+    def begin(self, size: int, frames: int = 1) -> Mock:
+        stream = Mock(loop=self.loop, frames=frames)
+        stream.close.side_effect = lambda _: self.intake.end(stream)
+        if self.intake.begin(stream, size):
+            stream.proceed()
+        return stream
+
+    def look_for_stalls(self) -> None:
+        _, callback, *arguments = self.loop.call_later.call_args.args
+        callback(*arguments)
+
+
+@pytest.mark.parametrize("frames", [0, 1], ids=["first frames", "later frames"])
+def test_frames_wait_in_order_and_one_above_the_limit_passes(frames: int) -> None:
+    clients = Clients()
+    clients.requests.bytes = LIMIT
+    gone, huge, small = (clients.begin(size, frames) for size in (100, 10 * LIMIT, 100))
+    assert clients.loop.call_later.call_count == 1, "a frame that waits has no deadline"
+    gone.close("")
+    clients.requests.bytes -= 1
+    clients.intake.admit_waiting()
+    clients.intake.grown(huge, 9 * LIMIT)
+    assert huge.proceed.called and not (huge.close.called or small.proceed.called or gone.proceed.called)
+    clients.intake.end(huge)
+    assert small.proceed.called
+    assert clients.requests.begin_wait.mock_calls == clients.requests.end_wait.mock_calls != []
+
+
+def test_only_a_stalled_frame_loses_its_reservation() -> None:
+    clients = Clients()
+    stalled, *steady = (clients.begin(100) for _ in range(16))
+    first, second = clients.begin(100), clients.begin(100)
+    assert not first.proceed.called
+    for stream in steady:
+        clients.intake.grown(stream, 10)
+    clients.look_for_stalls()
+    assert first.proceed.called and not second.proceed.called and not stalled.close.called
+
+
+def test_huge_frames_leave_half_of_the_memory_to_the_others() -> None:
+    clients = Clients()
+    assert sum(clients.begin(LIMIT).proceed.called for _ in range(5)) == 1
+    others = [clients.begin(100) for _ in range(9)]
+    assert sum(stream.proceed.called for stream in others) == 8
+    clients.intake.end(others[0])
+    assert others[-1].proceed.called
+
+
+def test_stalled_frames_that_hold_too_much_lose_the_oldest_connection() -> None:
+    clients = Clients()
+    streams = [clients.begin(LIMIT) for _ in range(4)]
+    for stream in streams:
+        clients.intake.grown(stream, LIMIT - 1)
+        clients.look_for_stalls()
+        clients.look_for_stalls()
+    assert [stream.close.called for stream in streams] == [True, False, False, False]
