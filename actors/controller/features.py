@@ -8,28 +8,24 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 
-from logeion.log.config import COPY_LAG, MIRROR_CONFIGS, TIERED, TOPIC_CONFIGS, VALIDATION_CONFIGS, is_on
 from logeion.wire import errors
 
 from ..messages import FeatureChange, UpdateFeatures
 from ..metadata.features import (
-    DEAD_LETTERS,
     MIRROR_VERSION,
-    QUEUES,
     SECURITY,
     SETTINGS,
     SHARE_VERSION,
     SUPPORTED,
     TIERING_VERSION,
     TRANSACTION_VERSION,
-    VALIDATION,
     named,
     supports,
 )
 from ..metadata.image import METADATA_VERSION, ConfigChanged, FeatureLevelSet, MetadataImage, MetadataRecord
 from ..metadata.tiers import TierRemoved
 from ..rules.queues_topic import QUEUES_TOPIC
-from ..settings.resources import BROKER, FIRST_OF_BROKERS, GROUP, TABLES, TOPIC
+from ..settings.resources import TABLES
 
 UPGRADE, SAFE_DOWNGRADE, UNSAFE_DOWNGRADE = 1, 2, 3
 
@@ -49,14 +45,15 @@ def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[F
 
     Raises ``InvalidConfigError`` as long as a registered node would not obey the changes.
     """
-    for change in changes:
-        for name in (SHARE_VERSION, MIRROR_VERSION, TIERING_VERSION):
-            if isinstance(change, ConfigChanged) and (level := _NEEDS[name](change)) > image.features.get(name, 0):
+    configs = [change for change in changes if isinstance(change, ConfigChanged)]
+    for change in configs:
+        for name, level in _levels(change).items():
+            if name != SETTINGS and level > image.features.get(name, 0):
                 raise errors.InvalidConfigError(
                     f"{change.key} cannot be set yet: upgrade all nodes, then finalise {name}={level}"
                 )
-    news = max((change for change in changes if isinstance(change, ConfigChanged)), key=_settings_level, default=None)
-    if news is None or (level := _settings_level(news)) <= image.features.get(SETTINGS, 0):
+    news = max(configs, key=lambda change: _levels(change).get(SETTINGS, 0), default=None)
+    if news is None or (level := _levels(news).get(SETTINGS, 0)) <= image.features.get(SETTINGS, 0):
         return []
     for node, broker in sorted(image.brokers.items()):
         if not supports(broker.features, SETTINGS, level):
@@ -66,43 +63,10 @@ def needed_by(image: MetadataImage, changes: Sequence[MetadataRecord]) -> list[F
     return [FeatureLevelSet(name=SETTINGS, level=level)]
 
 
-def _share_level(change: ConfigChanged) -> int:
-    """The level of ``share.version`` that this setting needs."""
-    if change.value is None or change.resource not in (TOPIC, GROUP):
-        return 0
-    if change.key.startswith("errors.deadletterqueue."):
-        return DEAD_LETTERS
-    return QUEUES if change.key.startswith("share.") else 0
-
-
-def _settings_level(change: ConfigChanged) -> int:
-    """The level of ``settings.version`` below which a node would fail at this setting, or not do what it says."""
-    if change.value is None or change.resource not in TABLES:
-        return 0
-    if change.key in VALIDATION_CONFIGS:
-        return VALIDATION
-    if change.resource == BROKER:
-        return int(change.key not in FIRST_OF_BROKERS)
-    row = TOPIC_CONFIGS.get(change.key)
-    return int(change.resource != TOPIC or (row is not None and not row.first(row.parse(change.value))))
-
-
-def _mirror_level(change: ConfigChanged) -> int:
-    """The level of ``mirror.version`` that this setting needs."""
-    return int(change.value is not None and change.key in MIRROR_CONFIGS)
-
-
-def _tiering_level(change: ConfigChanged) -> int:
-    """The level of ``tiering.version`` that this setting needs. Older releases accept the switch while it is off."""
-    return int(is_on(change.value) if change.key == TIERED else change.key == COPY_LAG and change.value is not None)
-
-
-_NEEDS = {
-    SETTINGS: _settings_level,
-    SHARE_VERSION: _share_level,
-    MIRROR_VERSION: _mirror_level,
-    TIERING_VERSION: _tiering_level,
-}
+def _levels(change: ConfigChanged) -> dict[str, int]:
+    """The level of each feature that this setting needs, as its row says."""
+    row = TABLES.get(change.resource, {}).get(change.key)
+    return {} if row is None or change.value is None else row.levels(change.value)
 
 
 def update(image: MetadataImage, request: UpdateFeatures) -> list[MetadataRecord]:
@@ -153,9 +117,8 @@ def _check(image: MetadataImage, change: FeatureChange) -> None:
         raise errors.InvalidUpdateVersionError(
             f"{at}: what {wanted} does not know would be lost, so only an unsafe downgrade can do it"
         )
-    if name in _NEEDS and change.upgrade != UNSAFE_DOWNGRADE:
-        needs = _NEEDS[name]
-        news = next((config for config in image.set_configs() if needs(config) > level), None)
+    if change.upgrade != UNSAFE_DOWNGRADE:
+        news = next((config for config in image.set_configs() if _levels(config).get(name, 0) > level), None)
         if news is not None:
             where = f"{news.resource} {news.name!r}" if news.name else "all brokers"
             raise errors.InvalidUpdateVersionError(

@@ -23,8 +23,13 @@ from logeion.log.config import (
     LIST,
     LONG,
     LONG_MAX,
+    NO_LEVEL,
+    SETTINGS_1,
+    SHARE_1,
+    SHARE_2,
     STRING,
     TOPIC_CONFIGS,
+    Needs,
     TopicConfig,
     Value,
     anything,
@@ -46,11 +51,12 @@ LOSSES = "losses"
 _HOUR_MS = 3_600_000
 
 
-def _table(*rows: tuple[str, str, str, Callable[[Value], str], str]) -> dict[str, TopicConfig]:
-    return {row[0]: TopicConfig(*row) for row in rows}
+def _table(needs: Needs, *rows: tuple[str, str, str, Callable[[Value], str], str]) -> dict[str, TopicConfig]:
+    return {row[0]: TopicConfig(*row, needs) for row in rows}
 
 
 THROTTLES: dict[str, TopicConfig] = _table(
+    NO_LEVEL,
     (
         "follower.replication.throttled.rate",
         LONG,
@@ -104,6 +110,7 @@ def _overrides(value: Value) -> str:
 
 
 CONNECTIONS: dict[str, TopicConfig] = _table(
+    SETTINGS_1,
     ("max.connections", INT, str(INT_MAX), between(1, INT_MAX), "the most open connections of all clients together"),
     ("max.connections.per.ip", INT, str(INT_MAX), between(1, INT_MAX), "the most open connections from one IP address"),
     ("max.connections.per.ip.overrides", STRING, "", _overrides, "the limits of single addresses, as ADDRESS:COUNT,…"),
@@ -115,15 +122,15 @@ def _all_or_none(value: Value) -> str:
 
 
 PLACEMENT: dict[str, TopicConfig] = _table(
-    (CORDONED, LIST, "", _all_or_none, "* keeps new replicas off this broker (KIP-1066)")
+    SETTINGS_1, (CORDONED, LIST, "", _all_or_none, "* keeps new replicas off this broker (KIP-1066)")
 )
-
-# The broker keys that 0.1.0 knows.
-FIRST_OF_BROKERS = frozenset(THROTTLES)
 
 _DEFAULTS = TOPIC_CONFIGS | BROKER_ONLY
 BROKER_CONFIGS: dict[str, TopicConfig] = {
-    **{name: msgspec.structs.replace(_DEFAULTS[key], name=name) for name, key in BROKER_NAMES.items()},
+    **{
+        name: msgspec.structs.replace(_DEFAULTS[key], name=name, needs=SETTINGS_1 + _DEFAULTS[key].needs)
+        for name, key in BROKER_NAMES.items()
+    },
     **CONNECTIONS,
     **PLACEMENT,
     **THROTTLES,
@@ -161,8 +168,12 @@ _HALF_A_DAY = between(0, 12 * _HOUR_MS)
 
 # The nodes' settings narrow some of these ranges (``group_settings``).
 GROUP_CONFIGS: dict[str, TopicConfig] = _table(
+    SETTINGS_1,
     ("consumer.heartbeat.interval.ms", *_HEARTBEAT),
     ("consumer.session.timeout.ms", *_SESSION),
+)
+GROUP_CONFIGS |= _table(
+    SHARE_1,
     ("share.heartbeat.interval.ms", *_HEARTBEAT),
     ("share.session.timeout.ms", *_SESSION),
     _of_queues("offset_reset", _offset_reset, "where a share group begins in a partition that is new to it"),
@@ -175,8 +186,14 @@ GROUP_CONFIGS: dict[str, TopicConfig] = _table(
     _of_queues("delivery_limit", between(1, 25), "how often a record is delivered before it is dead"),
     _of_queues("locks_max", between(1, 10_000), "the most records in flight in one partition"),
     _of_queues("may_renew", anything, "whether members may renew their locks (KIP-1222)"),
+)
+GROUP_CONFIGS |= _table(
+    SHARE_2,
     _of_queues("dead_letter_topic", _dead_letter_topic, "the topic for rejected and exhausted records (KIP-1191)"),
     _of_queues("copies_records", anything, "whether a dead letter has its record's key, value and headers"),
+)
+GROUP_CONFIGS |= _table(
+    SHARE_1,
     _of_queues("retry_delay_ms", _HALF_A_DAY, "the delay before a record's second delivery; it doubles each time"),
     _of_queues("retry_delay_max_ms", _HALF_A_DAY, "the longest delay before a further delivery"),
     _of_queues("overtake", anything, "whether any number of later records may pass an unfinished record"),
@@ -200,6 +217,7 @@ def _matches(value: Value) -> str:
 
 
 CLIENT_METRICS_CONFIGS: dict[str, TopicConfig] = _table(
+    SETTINGS_1,
     (
         "interval.ms",
         INT,
@@ -213,10 +231,11 @@ CLIENT_METRICS_CONFIGS: dict[str, TopicConfig] = _table(
 
 # Kafka's words, as they are written; the default is the setting log.level of the node's configuration.
 LOGGER_CONFIGS: dict[str, TopicConfig] = _table(
+    SETTINGS_1,
     *(
         (name, STRING, "INFO", one_of(*LEVELS), "the log level of this logger and the loggers below it")
         for name in LOGGERS
-    )
+    ),
 )
 
 TABLES: dict[str, dict[str, TopicConfig]] = {

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from logeion.wire.copies import MARK, SOURCE_ID
+from logeion.wire.copies import MARK, MIRROR_VERSION, SOURCE_ID
 from logeion.wire.errors import ConfigError
 
 LONG_MAX = 2**63 - 1
@@ -23,11 +23,37 @@ BOOLEAN, STRING, INT, LONG, DOUBLE, LIST = "boolean", "string", "int", "long", "
 Value = bool | str | int | float | list[str]
 
 
+class Level(msgspec.Struct, frozen=True):
+    """A feature level below which a node would fail at a setting, or ignore it.
+
+    ``only_for`` selects the parsed values that need the level; None is all values.
+    """
+
+    feature: str
+    level: int
+    only_for: Callable[[Any], bool] | None = None
+
+
+Needs = tuple[Level, ...]
+
+# These levels are released, so a new key needs a new level. See CONTRIBUTING.md.
+_SETTINGS, _SHARE, _TIERING = "settings.version", "share.version", "tiering.version"
+NO_LEVEL: Needs = ()
+SETTINGS_1: Needs = (Level(_SETTINGS, 1),)
+SETTINGS_2: Needs = (Level(_SETTINGS, 2),)
+SHARE_1: Needs = (*SETTINGS_1, Level(_SHARE, 1))
+SHARE_2: Needs = (*SETTINGS_1, Level(_SHARE, 2))
+MIRROR_1: Needs = (*SETTINGS_1, Level(MIRROR_VERSION, 1))
+TIERING_1: Needs = (*SETTINGS_1, Level(_TIERING, 1))
+
+
 class TopicConfig(msgspec.Struct, frozen=True):
     """One key: Kafka's type name, default as a string, the check of a parsed value ("" if valid) and a description.
 
-    ``broker`` is the name of the broker config that sets the default for all topics, if there is one. ``first`` tells
-    whether Logeion 0.1.0 can read this value.
+    ``broker`` is the name of the broker config that sets the default for all topics, if there is one.
+
+    ``field`` is the field of ``LogConfig`` that gets the value, or None. ``convert`` makes the field's value from the
+    parsed value. For a tuple of fields it returns a tuple.
     """
 
     name: str
@@ -35,8 +61,24 @@ class TopicConfig(msgspec.Struct, frozen=True):
     default: str
     check: Callable[[Value], str]
     doc: str
+    needs: Needs
     broker: str = ""
-    first: Callable[[Value], bool] = lambda _value: True
+    field: str | tuple[str, ...] | None = None
+    convert: Callable[[Any], Any] | None = None
+
+    def levels(self, text: str) -> dict[str, int]:
+        """The level of each feature that this valid value needs."""
+        needed = [need for need in self.needs if need.only_for is None or need.only_for(self.parse(text))]
+        return {need.feature: need.level for need in sorted(needed, key=lambda need: need.level)}
+
+    def field_values(self, text: str) -> dict[str, object]:
+        """The fields of ``LogConfig`` that this value sets; raises ``ConfigError``."""
+        value: Any = self.parse(text)
+        if self.convert is not None:
+            value = self.convert(value)
+        if isinstance(self.field, tuple):
+            return dict(zip(self.field, value, strict=True))
+        return {} if self.field is None else {self.field: value}
 
     def parse(self, text: str) -> Value:
         """The value of the right type; raises ``ConfigError`` that names the key, the value and what is allowed."""
@@ -121,11 +163,6 @@ def is_on(text: str | None) -> bool:
     return text is not None and _boolean(text)
 
 
-def _never(_value: Value) -> bool:
-    """A key that 0.1.0 does not know."""
-    return False
-
-
 def anything(_value: Value) -> str:
     return ""
 
@@ -143,14 +180,28 @@ def _replicas(value: Value) -> str:
 _CODECS = ("producer", "uncompressed", "gzip", "snappy", "lz4", "zstd")
 
 
-def _table(*rows: tuple[Any, ...]) -> dict[str, TopicConfig]:
-    return {row[0]: TopicConfig(*row) for row in rows}
+def _row(
+    name: str,
+    kind: str,
+    default: str,
+    check: Callable[[Value], str],
+    doc: str,
+    broker: str = "",
+    *,
+    field: str | tuple[str, ...] | None,
+    needs: Needs,
+    convert: Callable[[Any], Any] | None = None,
+) -> TopicConfig:
+    """A topic's key, which must name its field and its feature levels."""
+    return TopicConfig(name, kind, default, check, doc, needs, broker, field, convert)
 
 
-def _at_least(low: int) -> Callable[[Value], bool]:
-    return lambda value: isinstance(value, (int, float)) and value >= low
+def _table(*rows: TopicConfig) -> dict[str, TopicConfig]:
+    return {row.name: row for row in rows}
 
 
+# Kafka accepts an index that is too small for two entries. Each segment then gets room for two.
+_TWO_INDEX_ENTRIES = 24
 _ANY = (0, LONG_MAX)
 
 TIERED, NO_COPIES, COPY_LAG = "remote.storage.enable", "remote.log.copy.disable", "logeion.remote.copy.max.lag.ms"
@@ -165,17 +216,18 @@ def _strategy(value: Value) -> str:
     return one_of(TOPIC_NAME, RECORD_NAME, TOPIC_RECORD_NAME)(str(value).removeprefix(_JAVA_PACKAGE))
 
 
-def _validation_rows(part: str) -> list[tuple[Any, ...]]:
+def _validation_rows(part: str) -> list[TopicConfig]:
+    """These keys share two fields, which ``_validation`` computes from all of them."""
     by_id = f"whether a record's {part} must name a schema of its subject"
     subject = f"which subject must have the schema of a record's {part}"
-    rows = [
+    rows: list[tuple[str, str, str, Callable[[Value], str], str]] = [
         (f"confluent.{part}.schema.validation", BOOLEAN, "false", anything, by_id),
         (f"redpanda.{part}.schema.id.validation", BOOLEAN, "false", anything, by_id),
         (f"confluent.{part}.subject.name.strategy", STRING, _JAVA_PACKAGE + TOPIC_NAME, _strategy, subject),
         (f"redpanda.{part}.subject.name.strategy", STRING, TOPIC_NAME, _strategy, subject),
         (f"logeion.{part}.payload.validation", BOOLEAN, "false", anything, f"{by_id}, and fit that schema"),
     ]
-    return [(*row, "", _never) for row in rows]
+    return [_row(*row, field=None, needs=SETTINGS_2) for row in rows]
 
 
 # The keys by which a topic refuses records, under Confluent's and Redpanda's names.
@@ -183,305 +235,398 @@ VALIDATION_CONFIGS: dict[str, TopicConfig] = _table(*_validation_rows("key"), *_
 
 # The keys of a topic that is a copy. Only a cluster's administrator may change them, and no node has a default.
 MIRROR_CONFIGS: dict[str, TopicConfig] = _table(
-    (MARK, STRING, "", anything, "the mirror that writes this topic; clients can only read it", "", _never),
-    (SOURCE_ID, STRING, "", anything, "the id of the topic from which a mirror has copied this one", "", _never),
+    _row(
+        MARK,
+        STRING,
+        "",
+        anything,
+        "the mirror that writes this topic; clients can only read it",
+        field="mirror",
+        needs=MIRROR_1,
+    ),
+    _row(
+        SOURCE_ID,
+        STRING,
+        "",
+        anything,
+        "the id of the topic from which a mirror has copied this one",
+        field=None,
+        needs=MIRROR_1,
+    ),
 )
 
 _COPY_LAG_DOC = "in a tiered topic, the age at which a segment is closed so that it can be uploaded"
-_TIERING_CONFIGS = _table((COPY_LAG, LONG, "3600000", between(1, LONG_MAX), _COPY_LAG_DOC, "", _never))
+_TIERING_CONFIGS = _table(
+    _row(
+        COPY_LAG, LONG, "3600000", between(1, LONG_MAX), _COPY_LAG_DOC, field="remote_copy_max_lag_ms", needs=TIERING_1
+    )
+)
 
 # A topic's description has these keys only where they are set.
 RARE_CONFIGS: dict[str, TopicConfig] = VALIDATION_CONFIGS | MIRROR_CONFIGS | _TIERING_CONFIGS
 
 TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
-    (
+    _row(
         "cleanup.policy",
         LIST,
         "delete",
         _policies,
         "delete old segments, compact by key, or both (KIP-71)",
         "log.cleanup.policy",
-        bool,
+        field=("compact", "delete"),
+        convert=lambda policies: ("compact" in policies, "delete" in policies),
+        needs=(Level(_SETTINGS, 1, lambda policies: not policies),),
     ),
-    (
+    _row(
         "compression.gzip.level",
         INT,
         "-1",
         _or(-1, between(1, 9)),
         "compression level for compression.type=gzip; -1 is level 6",
         "compression.gzip.level",
-        _never,
+        field="compression_gzip_level",
+        needs=SETTINGS_1,
     ),
-    (
+    _row(
         "compression.lz4.level",
         INT,
         "9",
         between(1, 17),
         "compression level for compression.type=lz4; up to 9 is fast",
         "compression.lz4.level",
-        _never,
+        field="compression_lz4_level",
+        needs=SETTINGS_1,
     ),
-    (
+    _row(
         "compression.type",
         STRING,
         "producer",
         one_of(*_CODECS),
         "the codec of stored batches; producer keeps each batch's own codec",
         "compression.type",
+        field="compression_type",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "compression.zstd.level",
         INT,
         "3",
         between(-131_072, 22),
         "compression level for compression.type=zstd",
         "compression.zstd.level",
-        _never,
+        field="compression_zstd_level",
+        needs=SETTINGS_1,
     ),
-    (
+    _row(
         "delete.retention.ms",
         LONG,
         "86400000",
         between(*_ANY),
         "how long a compacted topic keeps tombstones; longer while a replica is out of sync",
         "log.cleaner.delete.retention.ms",
+        field="delete_retention_ms",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "errors.deadletterqueue.group.enable",
         BOOLEAN,
         "false",
         anything,
         "whether share groups may write their dead letters to this topic (KIP-1191)",
-        "",
-        _never,
+        field=None,
+        needs=SHARE_2,
     ),
-    (
+    _row(
         "file.delete.delay.ms",
         LONG,
         "60000",
         between(*_ANY),
         "how long a deleted segment's files stay, renamed to .deleted",
         "log.segment.delete.delay.ms",
+        field="file_delete_delay_ms",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "flush.messages",
         LONG,
         str(LONG_MAX),
         between(1, LONG_MAX),
         "with logeion.flush=interval: records between two syncs",
         "log.flush.interval.messages",
+        field="flush_messages",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "flush.ms",
         LONG,
         str(LONG_MAX),
         between(*_ANY),
         "with logeion.flush=interval: time between two syncs (1000 if not set)",
         "log.flush.interval.ms",
+        field="flush_ms",
+        convert=lambda ms: 1_000 if ms == LONG_MAX else ms,
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "follower.replication.throttled.replicas",
         LIST,
         "",
         _replicas,
         "replicas that are throttled as followers (KIP-73)",
+        field=None,
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "index.interval.bytes",
         INT,
         "4096",
         between(0, INT_MAX),
         "log bytes between two entries of the offset index",
         "log.index.interval.bytes",
+        field="index_interval_bytes",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "leader.replication.throttled.replicas",
         LIST,
         "",
         _replicas,
         "replicas that are throttled on the leader's side (KIP-73)",
+        field=None,
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "local.retention.bytes",
         LONG,
         "-2",
         between(-2, LONG_MAX),
         "the size of a tiered partition on disk; -1 is no limit, -2 is retention.bytes",
         "log.local.retention.bytes",
-        _never,
+        field="local_retention_bytes",
+        needs=SETTINGS_1,
     ),
-    (
+    _row(
         "local.retention.ms",
         LONG,
         "-2",
         between(-2, LONG_MAX),
         "the age at which an uploaded segment leaves the disk; -1 is never, -2 is retention.ms",
         "log.local.retention.ms",
-        _never,
+        field="local_retention_ms",
+        needs=SETTINGS_1,
     ),
-    (
+    _row(
         "max.compaction.lag.ms",
         LONG,
         str(LONG_MAX),
         between(1, LONG_MAX),
         "the longest time until a record is compacted (KIP-354)",
         "log.cleaner.max.compaction.lag.ms",
+        field="max_compaction_lag_ms",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "max.message.bytes",
         INT,
         "1048588",
         between(0, INT_MAX),
         "the largest record batch: its size after compression, with its header",
         "message.max.bytes",
+        field="max_message_bytes",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "message.timestamp.after.max.ms",
         LONG,
         "3600000",
         between(*_ANY),
         "how far a record's timestamp may be ahead of the broker's clock (KIP-937)",
         "log.message.timestamp.after.max.ms",
+        field="timestamp_after_max_ms",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "message.timestamp.before.max.ms",
         LONG,
         str(LONG_MAX),
         between(*_ANY),
         "how far a record's timestamp may be behind the broker's clock (KIP-937)",
         "log.message.timestamp.before.max.ms",
+        field="timestamp_before_max_ms",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "message.timestamp.type",
         STRING,
         "CreateTime",
         one_of("CreateTime", "LogAppendTime"),
         "a record's timestamp is set by the producer or by the broker (KIP-32)",
         "log.message.timestamp.type",
+        field="log_append_time",
+        convert=lambda kind: kind == "LogAppendTime",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "min.cleanable.dirty.ratio",
         DOUBLE,
         "0.5",
         between(0, 1),
         "the uncompacted share of the log at which compaction begins",
         "log.cleaner.min.cleanable.ratio",
+        field="min_cleanable_dirty_ratio",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "min.compaction.lag.ms",
         LONG,
         "0",
         between(*_ANY),
         "the shortest time until a record is compacted",
         "log.cleaner.min.compaction.lag.ms",
+        field="min_compaction_lag_ms",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "min.insync.replicas",
         INT,
         "1",
         between(1, INT_MAX),
         "the number of in-sync replicas that acks=all needs",
         "min.insync.replicas",
+        field="min_insync_replicas",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "preallocate",
         BOOLEAN,
         "false",
         anything,
         "kept for Kafka's tools: a segment's file grows as it is written",
         "log.preallocate",
-        _never,
+        field=None,
+        needs=SETTINGS_1,
     ),
-    (
+    _row(
         NO_COPIES,
         BOOLEAN,
         "false",
         anything,
         "stops the uploads of a tiered topic; its remote records stay readable",
-        "",
-        _never,
+        field="remote_log_copy_disable",
+        needs=SETTINGS_1,
     ),
-    (
+    _row(
         "remote.log.delete.on.disable",
         BOOLEAN,
         "false",
         anything,
         "allows switching remote.storage.enable off, which deletes the remote records",
-        "",
-        _never,
+        field=None,
+        needs=SETTINGS_1,
     ),
-    (TIERED, BOOLEAN, "false", anything, "whether closed segments are uploaded to the store (KIP-405)", "", _never),
-    (
+    _row(
+        TIERED,
+        BOOLEAN,
+        "false",
+        anything,
+        "whether closed segments are uploaded to the store (KIP-405)",
+        field=None,
+        needs=(*SETTINGS_1, Level(_TIERING, 1, bool)),
+    ),
+    _row(
         "retention.bytes",
         LONG,
         "-1",
         between(-LONG_MAX - 1, LONG_MAX),
         "the largest size of a partition; -1 is no limit",
         "log.retention.bytes",
-        _at_least(-1),
+        field="retention_bytes",
+        needs=(Level(_SETTINGS, 1, lambda size: size < -1),),
     ),
-    (
+    _row(
         "retention.ms",
         LONG,
         "604800000",
         between(-1, LONG_MAX),
         "the age at which a segment is deleted, by its newest record; -1 is never",
         "log.retention.ms",
+        field="retention_ms",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "segment.bytes",
         INT,
         "1073741824",
         between(1024, INT_MAX),
         "the size at which a new segment begins",
         "log.segment.bytes",
+        field="segment_bytes",
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "segment.index.bytes",
         INT,
         "10485760",
         between(4, INT_MAX),
         "the size of an index at which a new segment begins",
         "log.index.size.max.bytes",
-        _at_least(24),
+        field="segment_index_bytes",
+        convert=lambda size: max(size, _TWO_INDEX_ENTRIES),
+        needs=(Level(_SETTINGS, 1, lambda size: size < _TWO_INDEX_ENTRIES),),
     ),
-    (
+    _row(
         "segment.jitter.ms",
         LONG,
         "0",
         between(*_ANY),
         "the most that is subtracted from segment.ms, at random",
         "log.roll.jitter.ms",
+        field="segment_jitter_ms",
+        needs=NO_LEVEL,
     ),
-    ("segment.ms", LONG, "604800000", between(1, LONG_MAX), "the age at which a new segment begins", "log.roll.ms"),
-    (
+    _row(
+        "segment.ms",
+        LONG,
+        "604800000",
+        between(1, LONG_MAX),
+        "the age at which a new segment begins",
+        "log.roll.ms",
+        field="segment_ms",
+        needs=NO_LEVEL,
+    ),
+    _row(
         "unclean.leader.election.enable",
         BOOLEAN,
         "false",
         anything,
         "whether a replica outside the ISR may become leader; records may then be lost",
         "unclean.leader.election.enable",
+        field=None,
+        needs=NO_LEVEL,
     ),
-    (
+    _row(
         "logeion.flush",
         STRING,
         "ack",
         one_of("ack", "interval", "os"),
         "when to sync: ack is before each acknowledgement, interval is now and then, os is never",
+        field="flush",
+        needs=NO_LEVEL,
     ),
 )
 
 
 # Settings of a log that no topic can override; the broker's value comes with the topic's configuration.
 BROKER_ONLY: dict[str, TopicConfig] = _table(
-    (
+    _row(
         "producer.id.expiration.ms",
         INT,
         "86400000",
         between(1, INT_MAX),
         "how long the broker remembers an idempotent producer after its last record",
         "producer.id.expiration.ms",
-        _never,
+        field="producer_id_expiration_ms",
+        needs=SETTINGS_1,
     )
 )
 
@@ -491,10 +636,14 @@ BROKER_NAMES: dict[str, str] = {row.broker: key for key, row in (TOPIC_CONFIGS |
 
 def validate(name: str, value: str) -> Value:
     """The parsed value of a topic config; raises ``ConfigError``, also for an unknown key."""
+    return _known_row(name).parse(value)
+
+
+def _known_row(name: str) -> TopicConfig:
     known = TOPIC_CONFIGS.get(name)
     if known is None:
         raise ConfigError(f"Unknown topic config name: {name}")
-    return known.parse(value)
+    return known
 
 
 class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
@@ -566,26 +715,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
         if not VALIDATION_CONFIGS.keys().isdisjoint(configs):
             fields["subject_strategies"], fields["checked_payloads"] = _validation(configs)
         for name, text in configs.items():
-            value = BROKER_ONLY[name].parse(text) if name in BROKER_ONLY else validate(name, text)
-            if name == "cleanup.policy":
-                assert isinstance(value, list)
-                fields["compact"], fields["delete"] = "compact" in value, "delete" in value
-            elif name == "message.timestamp.type":
-                fields["log_append_time"] = value == "LogAppendTime"
-            elif name in ("logeion.flush", MARK, COPY_LAG):
-                fields[name.removeprefix("logeion.").replace(".", "_")] = value
-            elif name == "segment.index.bytes":
-                # Kafka accepts a value too small for two entries; each segment then gets room for two.
-                assert isinstance(value, int)
-                fields["segment_index_bytes"] = max(value, 24)
-            elif name == "flush.ms":
-                fields["flush_ms"] = value if value != LONG_MAX else 1_000
-            elif name.startswith("message.timestamp."):
-                fields[name.removeprefix("message.").replace(".", "_")] = value
-            else:
-                field = name.replace(".", "_")
-                if field in cls.__struct_fields__:
-                    fields[field] = value
+            fields |= (BROKER_ONLY.get(name) or _known_row(name)).field_values(text)
         if is_on(configs.get(TIERED)):
             # The Controller refuses both together, but it does not see the defaults in another node's file.
             fields["compact"] = False

@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.log.config import TOPIC_CONFIGS, LogConfig, validate
+from logeion.log.config import BROKER_ONLY, TOPIC_CONFIGS, LogConfig, validate
 from logeion.wire.errors import ConfigError
 
 
 def test_defaults_of_the_table_and_of_the_struct_agree() -> None:
     assert LogConfig.from_topic({}) == LogConfig()
     assert LogConfig.from_topic({name: row.default for name, row in TOPIC_CONFIGS.items()}) == LogConfig()
+
+
+def test_each_row_names_a_field_that_exists_and_each_field_has_one_row() -> None:
+    named = [field for row in (TOPIC_CONFIGS | BROKER_ONLY).values() for field in row.field_values(row.default)]
+    of_several_rows = ["subject_strategies", "checked_payloads"]
+    of_the_node = ["max_decompressed_bytes", "max_decoded_records", "compaction_keys"]
+    assert sorted(named + of_several_rows + of_the_node) == sorted(LogConfig.__struct_fields__)
 
 
 def test_values_arrive_with_their_types() -> None:
