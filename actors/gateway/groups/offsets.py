@@ -31,6 +31,8 @@ MOST_OFFSETS = 20_000
 MOST_BYTES = 8 * 1024 * 1024
 # The most partitions that a Coordinator is asked about in one message.
 FETCHED_AT_ONCE = 1_000
+# After these errors librdkafka does not repeat an OffsetFetch, and never reads the partitions.
+STALL_LIBRDKAFKA = (errors.NotCoordinatorError.code, errors.CoordinatorNotAvailableError.code)
 
 
 def _topic(cluster: ClusterView, name: str, topic_id: str, version: int) -> Topic:
@@ -151,8 +153,23 @@ async def offset_commit(
 async def offset_fetch(
     cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.OffsetFetchRequest
 ) -> apis.OffsetFetchResponse:
-    """Handler of OffsetFetch: the Coordinator answers if one runs or a member asks, otherwise the group index."""
-    version = exchange.header.api_version
+    """Handler of OffsetFetch: the Coordinator answers if one runs or a member asks, otherwise the group index.
+
+    An error that would stall a consumer of librdkafka is raised, which closes the connection. librdkafka then looks up
+    the coordinator, and asks again. Other clients need the error code for that.
+    """
+    response = await _fetch_response(cluster, groups, request, exchange.header.api_version)
+    # A consumer asks about one group, and names its partitions.
+    code = response.groups[0].error_code if response.groups else response.error_code
+    topics = request.groups[0].topics if request.groups else request.topics
+    if code in STALL_LIBRDKAFKA and topics and exchange.connection.is_librdkafka:
+        raise errors.for_code(code)("librdkafka must look up the group's coordinator again")
+    return response
+
+
+async def _fetch_response(
+    cluster: ClusterView, groups: Groups, request: apis.OffsetFetchRequest, version: int
+) -> apis.OffsetFetchResponse:
     deadline = Deadline(TIMEOUT_S)
     if version >= GROUPS_SINCE:
 

@@ -34,7 +34,7 @@ from .connection import Clients
 from .identities import Identities
 from .sasl_session import AUTHENTICATE, HANDSHAKE, MESSAGE_MAX, REFUSAL_DELAY_S, SaslSession
 from .subjects import subject_of, user_of
-from .versions import versions_of
+from .versions import names_librdkafka, versions_of
 from .wrong_protocol import TLS, recognise
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -67,6 +67,7 @@ class Applicant:
         # The SASL session, if the client must renew it.
         self.session: SaslSession | None = None
         self.complaint: str = ""
+        self.is_librdkafka: bool = False
         self._clients, self._cluster = clients, clients.cluster
         self._identities = identities
         self._listener = listener
@@ -170,6 +171,7 @@ class Applicant:
             return unsupported_api_versions(header.correlation_id)
         request: Any = decode_request(header, memoryview(frame))
         if key == API_VERSIONS:
+            self.is_librdkafka = names_librdkafka(request)
             return encode_response(header, versions_of(self._clients, header, request))
         if key == HANDSHAKE:
             return encode_response(header, session.handshake(request.mechanism))

@@ -215,6 +215,8 @@ class Connection(Responder):
         # The SASL session, if the client must renew it.
         self.sasl: SaslSession | None = sasl
         self.client_id: str | None = None
+        # Whether the client has named librdkafka, or a binding of it, in ApiVersions.
+        self.is_librdkafka: bool = False
         self.closed: bool = False
         # Why the client was sent away, if its operator can mend that: another protocol, or too large a request.
         self.complaint: str = ""

@@ -136,9 +136,9 @@ class Port(Component):
             self._left(client)
             return
         sock = client.connection.sock
-        self.connections.add(
-            Connection(self._clients, sock, client.peer, self._ended, client.principal, client.session)
-        )
+        connection = Connection(self._clients, sock, client.peer, self._ended, client.principal, client.session)
+        connection.is_librdkafka = client.is_librdkafka
+        self.connections.add(connection)
 
     def admit_console(self, sock: socket.socket, client: ConsoleClient) -> None:
         """Serve a console's connection as one that its user has made to the first listener."""

@@ -26,6 +26,9 @@ _SOFTWARE = re.compile(r"[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?")
 # The name of Logeion's own client, which gets the feature levels as they are stored; all others get Kafka's levels.
 OURS = "logeion"
 
+# Bindings replace librdkafka's name with their own, as in confluent-kafka-go or rdkafka-ruby.
+_LIBRDKAFKA = ("rdkafka", "confluent-kafka-")
+
 # KIP-1022: in older versions of the request, clients take a feature whose lowest level is 0 for an error.
 ZERO_SINCE = 4
 
@@ -81,10 +84,16 @@ def answer(
     return response
 
 
+def names_librdkafka(request: apis.ApiVersionsRequest) -> bool:
+    """Whether the client's software is librdkafka, or a binding of it."""
+    return any(part in request.client_software_name or part in request.client_software_version for part in _LIBRDKAFKA)
+
+
 async def api_versions(
     clients: Clients, exchange: Exchange, request: apis.ApiVersionsRequest
 ) -> apis.ApiVersionsResponse:
     """Handler of ApiVersions."""
+    exchange.connection.is_librdkafka = names_librdkafka(request)
     return versions_of(clients, exchange.header, request)
 
 

@@ -56,7 +56,7 @@ class Client:
     local = ("127.0.0.1", 9092)
     peer = ("127.0.0.1", 50000)
     client_id = "a client"
-    software = ""
+    is_librdkafka = False
 
 
 class Certain:
