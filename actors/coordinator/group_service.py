@@ -3,6 +3,8 @@
 An answer waits for every record made before it (``Step``).
 
 The positions of a transaction are a batch of their own. The group index answers fetches of such positions.
+
+While the writer holds a refused batch, changes are refused. Heartbeats go on, and the index answers reads from the log.
 """
 
 from __future__ import annotations
@@ -33,6 +35,10 @@ WAITING_MAX = 100_000
 INDEX_S = 10.0
 # How often the index is asked about positions in doubt, so that they can expire.
 SETTLE_S = 60.0
+
+# The requests that the machine still decides while the writer holds a batch, unless they add a member.
+HEARTBEATS = (m.HeartbeatGroup, m.ConsumerHeartbeat, m.ShareHeartbeat)
+READS = (m.FetchOffsets, m.DescribeGroup)
 
 
 class GroupService(Component):
@@ -67,6 +73,10 @@ class GroupService(Component):
         self._line = writer.line
         self._tokens = itertools.count(1)
         self._waiting: dict[Token, tuple[Lane, int]] = {}
+        # The heartbeats and reads among them.
+        self._served_if_held: dict[Token, Request] = {}
+        # The newest batch with a record that is no offset.
+        self._membership_batch = 0
         # Fetches that the index must answer, and commits that the partition has refused.
         self._referred: dict[Token, m.FetchOffsets] = {}
         self._refused: set[Token] = set()
@@ -110,10 +120,17 @@ class GroupService(Component):
             # A list is no use of the group, so it does not keep an idle Coordinator running.
             lane.reply(request, m.GroupsListed(groups=[self.machine.entry()] if self.machine.exists else []))
             return
+        joins = isinstance(message, (m.ConsumerHeartbeat, m.ShareHeartbeat)) and not message.member_epoch
+        served_if_held = isinstance(message, (HEARTBEATS, READS)) and not joins
+        if self._writer.refusal is not None and not served_if_held:
+            lane.reply(request, self._writer.refusal)
+            return
         if isinstance(message, m.ConsumerHeartbeat) and message.subscribed_regex:
             yield from self.machine.match_ahead(self.machine.topics, message.subscribed_regex)
         token = next(self._tokens)
         self._waiting[token] = (lane, request)
+        if served_if_held:
+            self._served_if_held[token] = message
         now = self.now()
         self._touched = self.loop.time()
         if isinstance(message, m.FetchOffsets) and self.machine.offsets.doubts(message.partitions):
@@ -172,13 +189,35 @@ class GroupService(Component):
     def _carry_out(self, step: Step) -> Steps[None]:
         if step.records:
             self._writer.write((yield from self._encode(step.records)))
+            if {type(record.key) for record in step.records} != {OffsetKey}:
+                self._membership_batch = self._writer.made
         if (pending := step.pending) is not None:
             # A transaction shows that the feature is finalised. No tombstone of the migration may abort with it.
             yield from self._migrate()
             records = yield from self._encode(pending.records)
-            self._writer.write(records, pending.transaction, partial(self._refused.add, pending.token))
+            self._writer.write(records, pending.transaction, partial(self._note_refused, pending.token))
         for token, reply in step.replies:
-            self._writer.when_committed(partial(self._answer, token, reply))
+            self._writer.when_committed(partial(self._answer, token, reply), partial(self._answer_held, token, reply))
+
+    def _note_refused(self, token: Token) -> None:
+        if token in self._waiting:
+            self._refused.add(token)
+
+    def _answer_held(self, token: Token, reply: m.Message, refusal: m.Refused) -> None:
+        """Answer in place of a ``reply`` that waits for a held batch. The answer shows only what is committed."""
+        message = self._served_if_held.get(token)
+        self._referred.pop(token, None)
+        fetch_failed = isinstance(reply, m.OffsetsFetched) and reply.code
+        if isinstance(message, READS) and not fetch_failed:
+
+            def on_reply(found: m.AnyMessage | LaneError) -> None:
+                self._answer(token, refusal if isinstance(found, LaneError) else found)
+
+            self._index.call(message, on_reply=on_reply, timeout_s=INDEX_S)
+        elif message is not None and self._membership_batch <= self._writer.done:
+            self._answer(token, reply)
+        else:
+            self._answer(token, refusal)
 
     def _answer(self, token: Token, reply: m.Message) -> None:
         fetch = self._referred.pop(token, None)
@@ -188,6 +227,7 @@ class GroupService(Component):
         if token in self._refused:
             self._refused.remove(token)
             reply = m.OffsetsCommitted(code=errors.InvalidTxnStateError.code)
+        self._served_if_held.pop(token, None)
         lane, request = self._waiting.pop(token)
         lane.reply(request, reply)
 
@@ -277,4 +317,4 @@ class GroupService(Component):
         if self._writer.done == self._writer.made and not self._waiting and not self._line.jobs:
             self._went_idle()
         else:
-            self.after(0.01, self._leave)
+            self.after(0.01 if self._writer.refusal is None else 1.0, self._leave)

@@ -35,6 +35,8 @@ CHECKPOINT_BYTES = 1_048_576
 STEP_KEYS = 100
 # How long a description waits for leaders and Queues.
 DESCRIBE_S = 1.0
+# These requests are refused while the log takes no records.
+NEED_LOG = (m.OpenProgress, m.ResetQueues, m.DeleteQueues, m.DescribeQueues)
 
 
 class StoreShell(StateLogShell):
@@ -72,10 +74,13 @@ class StoreShell(StateLogShell):
         """Take a request from a Queue, or from a gateway of any host. The ledger's errors are refusals."""
         try:
             if type(message) is m.StoreProgress:
+                # A held batch refuses no progress: the lane's next write builds on this one. A lane has at most two.
                 assert lane.peer is not None
                 step = self.ledger.store(lane, lane.peer.node, message)
                 self._carry_out(step, at_once=frame.alone)
                 self.writer.when_committed(partial(lane.reply, request, step.answer))
+            elif self.writer.refusal is not None and isinstance(message, NEED_LOG):
+                lane.reply(request, self.writer.refusal)
             else:
                 self.dispatch(lane, request, message)
         except errors.KafkaError as error:
@@ -102,7 +107,9 @@ class StoreShell(StateLogShell):
         self._carry_out(step)
         self._forget_deleted()
         reply = partial(lane.reply, request, step.answer)
-        self.writer.when_committed(partial(self.after, LEASE_OVER_S, reply) if step.leased else reply)
+        self.writer.when_committed(
+            partial(self.after, LEASE_OVER_S, reply) if step.leased else reply, partial(lane.reply, request)
+        )
 
     def _topics_changed(self) -> None:
         self._leaders.follow(self._topics.image)

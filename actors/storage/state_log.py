@@ -7,7 +7,10 @@ Such an actor takes four steps:
 3. Append. The machine decides a request, and ``writer.write`` appends the records.
 4. Answer at commit. ``writer.when_committed`` holds an answer back until the records before it are committed.
 
-After a failed or doubtful append the content of the log is unknown. So the actor ends, and the next one replays.
+A partition that lacks in-sync replicas or disk space refuses a batch, and writes nothing. The writer holds that batch
+and sends it again, before any later one. Meanwhile ``writer.refusal`` is the answer to requests that would write.
+
+After any other failed append the content of the log is in doubt. So the actor ends, and the next one replays.
 
     class CounterShell(StateLogShell):
         async def start(self):
@@ -17,6 +20,8 @@ After a failed or doubtful append the content of the log is unknown. So the acto
 
         @handles(Count)
         def count(self, lane, request, message):
+            if self.writer.refusal is not None:
+                return self.writer.refusal
             records, answer = self.machine.handle(message)
             self.writer.write(records)
             self.writer.when_committed(partial(lane.reply, request, answer))
@@ -25,6 +30,7 @@ After a failed or doubtful append the content of the log is unknown. So the acto
 from __future__ import annotations
 
 import dataclasses
+import logging
 from collections import deque
 from collections.abc import Callable
 from pathlib import Path
@@ -35,21 +41,27 @@ from logeion.log.reading.view import Descriptors, LogView
 from logeion.log.steps import Steps
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.errors import (
+    CoordinatorNotAvailableError,
     InvalidProducerEpochError,
     InvalidTxnStateError,
+    KafkaStorageError,
     NotEnoughReplicasError,
     RequestTimedOutError,
 )
 from logeion.wire.records import Record, build_batch
 
+from ..backoff import Backoff
+from ..component import Component
 from ..lanes.lane import Lane, LaneError, OnReply, RefusedError
 from ..lanes.suspicion import Suspicion
-from ..messages import AnyMessage, Append, Appended, OpenWriter, Watch, WriterOpened
+from ..messages import AnyMessage, Append, Appended, OpenWriter, Refused, Watch, WriterOpened
 from ..messages.groups import InTransaction
 from ..runtime.companion import START_S, CompanionShell
 from ..runtime.pacer import Line
 from ..runtime.system import System
 from .tail import Tail
+
+log: logging.Logger = logging.getLogger(__name__)
 
 # Limit for the appends under way; what is decided meanwhile is the next batch.
 APPENDS = 4
@@ -60,6 +72,12 @@ APPEND_MS = 10_000
 BATCH_BYTES = 4 * 1024 * 1024
 # With these codes the partition refuses a transactional batch, and writes nothing of it.
 NOT_WRITTEN: tuple[int, ...] = (InvalidProducerEpochError.code, InvalidTxnStateError.code, NotEnoughReplicasError.code)
+# With these codes it refuses any batch for now. A leader whose log is in doubt ends, and so ends this actor.
+RETRIABLE: tuple[int, ...] = (NotEnoughReplicasError.code, KafkaStorageError.code)
+# The first and the longest pause before a held batch is sent again.
+RETRY_S, RETRY_MAX_S = 0.05, 2.0
+# The most bytes that wait behind a held batch. With more the actor ends.
+BEHIND_HELD_BYTES = 64 * 1024 * 1024
 # The records that are encoded in one step.
 STEP_RECORDS = 100
 
@@ -141,7 +159,7 @@ class _Batch:
         )
 
 
-class StateWriter:
+class StateWriter(Component):
     """Appends in the ``session`` that is open on ``partition``. ``on_failed(reply)`` must end the actor.
 
     Records that are written in one turn of the loop are one batch and one append. The next append need not wait for it,
@@ -151,11 +169,18 @@ class StateWriter:
     def __init__(
         self, system: System, partition: Lane, session: OpenWriter, suspicion: Suspicion, on_failed: OnReply
     ) -> None:
+        super().__init__(system.loop)
         # Batches are numbered; ``made`` is the newest. All up to ``done`` are committed or refused.
         self.made: int = 0
         self.done: int = 0
         # Batches are built and sent by the jobs of this line, in their order, large ones in steps.
         self.line: Line = Line(system.pacer, system.loop)
+        # The answer to a request that would write, while a batch is held.
+        self.refusal: Refused | None = None
+        # The refused batches that must be sent again, by number.
+        self._held: dict[int, _Batch] = {}
+        self._backoff = Backoff(RETRY_S, RETRY_MAX_S)
+        self._under_way = 0
         self._system = system
         self._partition = partition
         self._suspicion = suspicion
@@ -167,7 +192,7 @@ class StateWriter:
         # A refusal may overtake the answers for earlier batches, and waits here.
         self._finished: set[int] = set()
         # The calls of ``when_committed``, each with the batch that it waits for, in order.
-        self._waiting: deque[tuple[int, Callable[[], object]]] = deque()
+        self._waiting: deque[tuple[int, Callable[[], object], Callable[[Refused], object] | None]] = deque()
 
     @property
     def has_room(self) -> bool:
@@ -205,18 +230,24 @@ class StateWriter:
             self._flushing = True
             self._system.loop.call_soon(self._flush)
 
-    def when_committed(self, call: Callable[[], object]) -> None:
-        """Make this call once all that was written so far is committed. That may be now."""
+    def when_committed(self, call: Callable[[], object], if_held: Callable[[Refused], object] | None = None) -> None:
+        """Make this call once all that was written so far is committed. That may be now.
+
+        If the call would wait for a held batch, ``if_held(refusal)`` is called in its place.
+        """
         if self.made == self.done:
             call()
+        elif self.refusal is not None and if_held is not None:
+            if_held(self.refusal)
         else:
-            self._waiting.append((self.made, call))
+            self._waiting.append((self.made, call, if_held))
 
     def _flush(self) -> None:
         self._flushing = False
-        while self._unsent:
+        while self._unsent and not self._held:
             if self._unsent[0].number - self.done > (TRANSACTIONAL_APPENDS if self._unsent[0].transaction else APPENDS):
                 return
+            self._under_way += 1
             self.line.add(self._send(self._unsent.popleft()))
 
     def _send(self, batch: _Batch) -> Steps[None]:
@@ -224,20 +255,56 @@ class StateWriter:
         append = replace(self._append, enlisted_at=batch.transaction.enlisted_at) if batch.transaction else self._append
 
         def on_reply(reply: AnyMessage | LaneError) -> None:
+            self._under_way -= 1
             if isinstance(reply, Appended):
+                if self._held and min(self._held) < batch.number:
+                    self._on_failed(LaneError("a batch was written behind one that was refused"))
+                    return
                 self._finish(batch.number)
             elif batch.on_refused and isinstance(reply, RefusedError) and reply.code in NOT_WRITTEN:
                 batch.on_refused()
                 self._finish(batch.number)
+            elif isinstance(reply, RefusedError) and reply.code in RETRIABLE and self._can_hold():
+                self._hold(batch, reply.reason)
             else:
                 self._on_failed(reply)
+                return
+            if self._held and not self._under_way:
+                self.after(self._backoff.next(), self._retry)
 
         timeout_s = APPEND_MS / 1000 + 1.0
         self._suspicion.call(
             self._partition, append, (data,), on_reply=on_reply, timeout_s=timeout_s, probe=self._probe
         )
 
+    def _can_hold(self) -> bool:
+        return sum(batch.size for batch in self._unsent) <= BEHIND_HELD_BYTES
+
+    def _hold(self, batch: _Batch, reason: str) -> None:
+        if not self._held:
+            log.warning("the coordinator of %r refuses changes until it can write: %s", self._append.writer, reason)
+        self._held[batch.number] = batch
+        refusal = Refused(code=CoordinatorNotAvailableError.code, reason=f"the coordinator cannot write: {reason}")
+        self.refusal = refusal
+        waiting, self._waiting = self._waiting, deque()
+        for number, call, if_held in waiting:
+            if if_held is not None and number >= batch.number:
+                if_held(refusal)
+            else:
+                self._waiting.append((number, call, if_held))
+
+    def _retry(self) -> None:
+        """Held batches are sent one at a time, so that none can pass another."""
+        self._under_way += 1
+        self.line.add(self._send(self._held[min(self._held)]))
+
     def _finish(self, number: int) -> None:
+        if self._held:
+            self._held.pop(number, None)
+            self._backoff.failures = 0
+            if not self._held:
+                self.refusal = None
+                log.info("the coordinator of %r can write again", self._append.writer)
         self._finished.add(number)
         while self.done + 1 in self._finished:
             self.done += 1

@@ -79,13 +79,16 @@ class TransactionShell(StateLogShell):
 
     @handles(m.Enlist, m.EndTransaction, m.InitProducer)
     def _request(self, lane: Lane, request: int, message: Request) -> None:
+        if self.writer.refusal is not None:
+            lane.reply(request, self.writer.refusal)
+            return
         if isinstance(message, m.Enlist):
             self._markers.metadata_needed = max(self._markers.metadata_needed, message.applied)
         self._carry_out(self.machine.handle((lane, request), message, self.system.now_ms()))
 
     @handles(m.ListTransactions)
     def _describe(self, lane: Lane, request: int, message: m.ListTransactions) -> None:
-        self._carry_out(self.machine.describe((lane, request), message))
+        self._carry_out(self.machine.describe((lane, request), message, self.writer.refusal))
 
     def _marked(self, transactional_id: str) -> None:
         self._carry_out(self.machine.marked(transactional_id, self.system.now_ms()))

@@ -116,14 +116,16 @@ class TransactionMachine:
         self._decide(token, request, now_ms)
         return self._done()
 
-    def describe(self, token: Hashable, request: m.ListTransactions) -> list[Effect]:
-        """Answer with one id, or with a page of all ids."""
+    def describe(self, token: Hashable, request: m.ListTransactions, refusal: m.Refused | None = None) -> list[Effect]:
+        """Answer with one id, or with a page of all ids. A ``refusal`` replaces an answer that would have to wait."""
         if request.only is None:
             names = list(islice(self._sorted.irange(request.after, inclusive=(False, True)), PAGE))
         else:
             names = [request.only] if request.only in self.transactions else []
         entries = [_entry(name, self.transactions[name], whole=request.only is not None) for name in names]
         last_changed = max(names, key=lambda name: self._newest.get(name, 0), default="")
+        if refusal is not None and last_changed in self._newest:
+            return [Answer(token, refusal)]
         self._when_durable(last_changed, Answer(token, m.TransactionsListed(entries=entries, more=len(names) == PAGE)))
         return self._done()
 

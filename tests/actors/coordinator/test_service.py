@@ -9,6 +9,7 @@ from typing import Any
 from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.coordinator import group_service
@@ -20,16 +21,35 @@ from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import Appended, CommitOffsets, ConsumerHeartbeat, FetchOffsets, OffsetsFetched, OpenWriter
 from logeion.actors.runtime.pacer import Pacer
 from logeion.actors.settings.config import GroupsSection
+from logeion.actors.storage import state_log
 from logeion.actors.storage.state_log import StateWriter
 from logeion.wire.batch import read_header
-from logeion.wire.errors import InvalidTxnStateError
+from logeion.wire.errors import (
+    CoordinatorNotAvailableError,
+    InvalidTxnStateError,
+    KafkaStorageError,
+    NotEnoughReplicasError,
+)
 from tests.actors.coordinator.test_pending import TRANSACTION, at
+from tests.harness.async_polling import until
 
 pytestmark = pytest.mark.plain_build
 
 APPENDED = Appended(base_offset=0, log_start=0)
 PLAIN = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(1))
 PENDING = CommitOffsets(group="g", generation=-1, member_id="", offsets=at(2), transaction=TRANSACTION)
+TOO_FEW = RefusedError(NotEnoughReplicasError.code, "1 in-sync replicas, 2 are needed")
+UNAVAILABLE = CoordinatorNotAvailableError.code
+BEAT = ConsumerHeartbeat(
+    group="g",
+    member_id="m",
+    member_epoch=0,
+    client_id="c",
+    client_host="h",
+    rebalance_timeout_ms=1000,
+    subscribed_topics=["t"],
+    owned=[],
+)
 
 
 async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
@@ -59,6 +79,82 @@ async def test_a_refusal_that_overtakes_an_append_acknowledges_nothing() -> None
     assert not lanes.gateway.reply.called
     first.kwargs["on_reply"](APPENDED)
     assert [call.args[1].code for call in lanes.gateway.reply.call_args_list] == [0, InvalidTxnStateError.code]
+
+
+async def answer_append(lanes: Mock, number: int, reply: Any) -> bytes:
+    """Answer the append with this number, once it has come. Returns its batch."""
+    await until(lambda: lanes.partition.call.call_count > number)
+    call = lanes.partition.call.call_args_list[number]
+    call.kwargs["on_reply"](reply)
+    return call.args[1][0]
+
+
+async def ask(service: group_service.GroupService, request: Any) -> Any:
+    service.take(lane := Mock(), 0, request)
+    await until(lambda: lane.reply.called)
+    return lane.reply.call_args.args[1]
+
+
+@pytest.fixture(autouse=True)
+def no_probes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The tests count the calls to the partition."""
+    monkeypatch.setattr("logeion.actors.lanes.suspicion.PROBE_AFTER_S", 3600)
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize("refusal", [TOO_FEW, RefusedError(KafkaStorageError.code, "full")], ids=["replicas", "disk"])
+async def test_a_refused_commit_is_not_shown_until_it_is_written_and_heartbeats_go_on(refusal: RefusedError) -> None:
+    service, lanes = await serving(BEAT)
+    await answer_append(lanes, 0, APPENDED)
+    epoch = lanes.gateway.reply.call_args.args[1].member_epoch
+    commit, fetch = replace(PLAIN, member_id="m", generation=epoch), FetchOffsets(group="g")
+    service.take(lanes.gateway, 1, commit)
+    refused = await answer_append(lanes, 1, refusal)
+    assert lanes.gateway.reply.call_args.args[1].code == UNAVAILABLE
+    for change in (replace(commit, offsets=at(9)), replace(BEAT, member_id="new")):
+        assert (await ask(service, change)).code == UNAVAILABLE
+    assert (await ask(service, replace(BEAT, member_epoch=epoch))).code == 0
+    lanes.index.call.side_effect = lambda message, on_reply, timeout_s: on_reply(OffsetsFetched(offsets=at(0)))
+    assert (await ask(service, fetch)).offsets[0].offset == 0
+    assert await answer_append(lanes, 2, refusal) == await answer_append(lanes, 3, APPENDED) == refused
+    assert (await ask(service, fetch)).offsets[0].offset == 1
+
+
+@pytest.mark.asyncio
+async def test_no_heartbeat_shows_a_refused_change_of_the_members() -> None:
+    service, lanes = await serving(BEAT)
+    await answer_append(lanes, 0, TOO_FEW)
+    assert (await ask(service, replace(BEAT, member_epoch=1))).code == UNAVAILABLE
+
+
+@pytest.mark.asyncio
+async def test_refused_batches_are_sent_again_one_at_a_time_and_in_order() -> None:
+    _, lanes = await serving(PLAIN, PENDING, replace(PLAIN, offsets=at(3)))
+    last, _, first = [await answer_append(lanes, number, TOO_FEW) for number in (2, 1, 0)]
+    assert await answer_append(lanes, 3, APPENDED) == first
+    assert lanes.partition.call.call_count == 4
+    assert await answer_append(lanes, 4, APPENDED) == last
+
+
+@pytest.mark.asyncio
+async def test_the_actor_ends_if_a_batch_passes_a_refused_one() -> None:
+    service, lanes = await serving(PLAIN, PENDING)
+    service._writer._on_failed = ended = Mock()
+    await answer_append(lanes, 0, TOO_FEW)
+    await answer_append(lanes, 1, APPENDED)
+    ended.assert_called_once()
+    assert [call.args[1].code for call in lanes.gateway.reply.call_args_list] == [UNAVAILABLE] * 2
+
+
+@pytest.mark.asyncio
+async def test_the_actor_ends_if_too_much_waits_behind_a_refused_batch(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state_log, "BEHIND_HELD_BYTES", 1)
+    service, lanes = await serving(BEAT)
+    service._writer._on_failed = ended = Mock()
+    await answer_append(lanes, 0, TOO_FEW)
+    await ask(service, replace(BEAT, member_epoch=-1))
+    await answer_append(lanes, 1, TOO_FEW)
+    ended.assert_called_once()
 
 
 @pytest.mark.asyncio
