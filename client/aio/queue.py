@@ -6,6 +6,7 @@ import asyncio
 import inspect
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from functools import partial
 from typing import Any, Generic, TypeVar
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
@@ -59,7 +60,7 @@ class Queue(Generic[K, V]):
         self._topics: dict[str, Topic[K, V]] = {topic.name: topic for topic in typed(topics)}
         self._worker = Worker(cluster, group, list(self._topics), settings)
         self._source = Ending(cluster, self._worker, group, list(self._topics)) if self._worker.to_end else self._worker
-        self._home = Home(cluster, self._worker, asyncio.get_running_loop(), run, group)
+        self._home = Home(cluster, self._worker, run, group)
         self._readers = Readers(cluster)
         self._reads = {name: self._readers.of(topic) for name, topic in self._topics.items()}
         # The jobs whose schemas are being fetched keep their locks: Apache Kafka counts each release as an attempt.
@@ -67,6 +68,8 @@ class Queue(Generic[K, V]):
         self._dead_letters: Producer | None = None
         self._closing = Closing("queue")
         self._warned = False
+        # A burst saves changes of threads, which asyncio does not have. ``Ending`` must see each job.
+        self._has_bursts = run is not None and self._worker.machine.max_jobs > 1 and not self._worker.to_end
 
     async def __aenter__(self) -> Queue[K, V]:
         self._start()
@@ -149,8 +152,31 @@ class Queue(Generic[K, V]):
                 log.exception("queue %r: %s cannot be read, and is released", self._group, lock)
                 continue
             if job is not None:
+                if self._has_bursts and lock.delivery_count == 1:
+                    self._worker.machine.begin_burst(clock.now())
                 return job
         return None
+
+    def take_in_burst(self) -> Job[K, V] | None:
+        """Internal: for any thread, the next job if it needs no work of the loop."""
+        if not self._has_bursts or self._waiting or self.stopped or self._cluster.elsewhere:
+            return None
+        if (lock := self._worker.machine.take_in_burst(clock.now())) is None:
+            return None
+        try:
+            # The counter has a mutex, which this thread must not hold when a signal handler waits for the loop.
+            self._worker.report(partial(telemetry.CONSUMED.add, 1, self._group, lock.source.topic))
+            self._readers.forget_unknown()
+            return self._decode(lock)
+        except BaseException as error:
+            self._waiting.append(lock)  # ``_poll`` decodes it again, and handles the error
+            if not isinstance(error, Exception):
+                raise
+            return None
+
+    def _decode(self, lock: Lock) -> Job[K, V]:
+        assert lock.record is not None
+        return Job(self._home, lock, self._reads[lock.source.topic](lock.source.tp, lock.record))
 
     async def _fetch(self, needed: SchemaNeededError, until: float | None) -> bool:
         """Whether the schema has come before ``until``, and before ``stop``."""
@@ -199,7 +225,7 @@ class Queue(Generic[K, V]):
         topic, raw = self._topics[lock.source.topic], lock.record
         assert raw is not None
         try:
-            return Job(self._home, lock, self._reads[topic.name](lock.source.tp, raw))
+            return self._decode(lock)
         except DecodeError as error:
             telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type(error))
             if topic.policy == "raise":

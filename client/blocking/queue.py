@@ -51,6 +51,7 @@ class Queue(Generic[K, V]):
 
         self._core = background.run(make())
         self._background, self._group = background, group
+        self._stopped = False  # the core learns of it later, in the loop
         opened(self)
 
     def __enter__(self) -> Queue[K, V]:
@@ -65,7 +66,10 @@ class Queue(Generic[K, V]):
         job = self.poll(None)
         while job is not None:
             yield job
-            job = self._background.run(self._next())
+            job = self._take_in_burst() or self._background.run(self._next())
+
+    def _take_in_burst(self) -> Job[K, V] | None:
+        return None if self._stopped else self._core.take_in_burst()
 
     async def _next(self) -> Job[K, V] | None:
         return None if self._core.stopped else await self._core.poll(None)
@@ -79,7 +83,7 @@ class Queue(Generic[K, V]):
         check_handler(handler, may_await=False)
         crashes.reading(self._group)
         self.__enter__()
-        while (job := self._background.run(self._core.next_readable())) is not None:
+        while (job := self._take_in_burst() or self._background.run(self._core.next_readable())) is not None:
             with attempt(self._group, job):
                 check_done(handler(job))
 
@@ -91,17 +95,19 @@ class Queue(Generic[K, V]):
         after ``close``. Raises LockLostError after a retried job has kept the client from renewing its lock.
         """
         crashes.reading(self._group)
-        return self._background.run(self._core.poll(timeout))
+        return self._take_in_burst() or self._background.run(self._core.poll(timeout))
 
     def stop(self) -> None:
         """Ends the loops over this queue. Running jobs keep their locks, and can still be ended.
 
         Another thread or a signal handler may call ``stop``.
         """
+        self._stopped = True
         self._background.loop.call_soon_threadsafe(self._core.stop)
 
     def close(self) -> None:
         """Sends the outcomes of ended jobs, releases all other jobs, and leaves the group. Takes seconds at most."""
+        self._stopped = True
         closed(self)
         try:
             self._background.end(self._core.close(), CLOSE_S)

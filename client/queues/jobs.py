@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Coroutine, Generator
+from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar
 
 from logeion.wire.apis import ACK_ACCEPT, ACK_REJECT, ACK_RELEASE
@@ -32,7 +32,6 @@ class Home(NamedTuple):
 
     cluster: Cluster
     worker: Worker
-    loop: asyncio.AbstractEventLoop
     run: Run | None
     group: str
 
@@ -62,7 +61,7 @@ class Receipt:
         self._home.run(self._confirmed(), timeout)
 
     async def _confirmed(self) -> None:
-        await self._home.worker.until(lambda: self._lock.settled)
+        await self._home.worker.confirmed(self._lock)
         if self._lock.error is not None:
             raise self._lock.error
 
@@ -167,15 +166,15 @@ class Job(Generic[K, V]):
         if not self._lock.entered:
             self._end_span()
         try:
-            home.loop.call_soon_threadsafe(self._report, outcome, reason)
+            home.worker.report(partial(self._report, outcome, reason, clock.now()))
         except RuntimeError:
             log.warning("%s: a job is not %s, and may run again: its event loop has ended", self._lock, DONE[outcome])
         return Receipt(home, self._lock)
 
-    def _report(self, outcome: int, reason: Reason | None) -> None:
+    def _report(self, outcome: int, reason: Reason | None, ended_at: float) -> None:
         if self._lock.running_since is not None:
-            self._count(outcome, clock.now() - self._lock.running_since)
-            self._home.worker.end(self._lock, outcome, reason)
+            self._count(outcome, ended_at - self._lock.running_since)
+            self._home.worker.machine.end(self._lock, outcome, ended_at, reason)
 
     def _end_span(self) -> None:
         if self._span is not None and not self._home.cluster.elsewhere:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import math
 import shlex
-from collections import deque
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
@@ -21,6 +20,7 @@ from ..net.backoff import Troubles
 from ..net.retries import advise
 from .locks import Lock, LockReader, Source
 from .session import BrokerSession, Flight
+from .waiting import WaitingJobs
 
 Answer = apis.ShareFetchResponse | apis.ShareAcknowledgeResponse
 
@@ -36,6 +36,8 @@ QUIET_S = 1.0
 RENEWALS_PER_LOCK, RENEWAL_MAX_S = 3, 60.0
 # A program that has not asked for a job for this long has left its loop. It must not keep the jobs fetched ahead.
 LEFT_S = 300.0
+# A burst lasts at most this long: docs/design/queues.md#the-client.
+BURST_S = 0.005
 LOCK_DURATION, LOCK_MAX_MS = "share.record.lock.duration.ms", 12 * 3600 * 1000
 DONE = {apis.ACK_ACCEPT: "accepted", apis.ACK_RELEASE: "released", apis.ACK_REJECT: "rejected"}
 
@@ -60,14 +62,14 @@ class WorkerMachine:
         self._sessions: dict[int, BrokerSession] = {}  # the session whose turn it is to fetch comes first
         self._reader = LockReader()
         self._troubles = Troubles()
-        self._waiting: deque[Lock] = deque()
+        self._waiting = WaitingJobs(max_jobs)
+        self._burst_until = -math.inf
         self._empty_fetches = 0
         self._active_at = 0.0  # when the program last asked for a job, or ended one
         self._first_stall_at = math.inf  # when a running job first lost its lock because the loop stood still
         self._closing = False
         self._stopped = False
         self._news = News()
-        self.running: int = 0
         self.askers: int = 0
         self._asked_until = math.inf
         self.error: LogeionError | None = None  # to be raised to the program, once
@@ -88,10 +90,16 @@ class WorkerMachine:
 
     # The program's side
 
+    @property
+    def running(self) -> int:
+        """The number of jobs that the program has, and has not ended."""
+        return self._waiting.running
+
     def ask(self, until: float) -> None:
         """Notes that the program waits for a job until this time, or until ``stop_asking``."""
         self._asked_until = max(self._asked_until, until) if self.askers else until
         self.askers += 1
+        self.end_burst()
 
     def stop_asking(self, now: float) -> None:
         """Notes the end of one ``ask``."""
@@ -114,17 +122,32 @@ class WorkerMachine:
 
     def take(self, now: float) -> Lock | None:
         """The lock of the next job, if a job is there and the program may have it."""
-        if not self._waiting or self.running >= self.max_jobs:
-            return None
-        lock = self._waiting.popleft()
-        lock.running_since = self._active_at = now
-        self.running += 1
+        if (lock := self._waiting.take()) is not None:
+            lock.running_since = self._active_at = now
         return lock
+
+    def begin_burst(self, now: float) -> None:
+        """Allows ``take_in_burst`` for a moment, if jobs wait. Outcomes are sent together at the burst's end."""
+        if not self.askers and self._waiting.next_is_new():
+            self._burst_until = min(now + BURST_S, *(session.renew_at for session in self._sessions.values()))
+
+    def in_burst(self, now: float) -> bool:
+        """Whether a burst goes on. Then ``wake_at`` is its end at the latest."""
+        return now < self._burst_until
+
+    def take_in_burst(self, now: float) -> Lock | None:
+        """``take`` for any thread. None: the program must ``ask``."""
+        # A retried job may be one that kills its process, so the outcomes before it must not wait.
+        return self.take(now) if self.in_burst(now) and self.error is None and self._waiting.next_is_new() else None
+
+    def end_burst(self) -> None:
+        """Lets the outcomes leave with the next ``requests``."""
+        self._burst_until = -math.inf
 
     def end(self, lock: Lock, outcome: int, now: float, reason: Reason | None = None) -> None:
         """Takes the program's outcome of a running job."""
         lock.running_since, self._active_at = None, now
-        self.running -= 1
+        self._waiting.ended()
         if lock.error is None:
             lock.outcome = self._sessions[lock.node].unsent[lock] = outcome
             lock.reason = reason
@@ -134,7 +157,7 @@ class WorkerMachine:
     def give_back(self, lock: Lock) -> None:
         """Releases a job that was taken, but has not reached the program."""
         lock.running_since = None
-        self.running -= 1
+        self._waiting.ended()
         if lock.error is None:
             self._release_unstarted(lock)
 
@@ -151,8 +174,9 @@ class WorkerMachine:
     def stop(self) -> None:
         """Fetches no more jobs, and releases those that were fetched ahead."""
         self._stopped = True
-        while self._waiting:
-            self._release_unstarted(self._waiting.pop())
+        self.end_burst()
+        for lock in self._waiting.withdraw_all():
+            self._release_unstarted(lock)
 
     def close(self) -> None:
         """From now on ``requests`` only sends the remaining acknowledgements, and closes the sessions."""
@@ -184,7 +208,7 @@ class WorkerMachine:
             if session.flight is not None:
                 continue
             if session.unsent:
-                if now >= session.acknowledge_from:
+                if now >= session.acknowledge_from and not self.in_burst(now):
                     flights.append(session.acknowledge(now))
             elif self._closing and session.is_open:
                 flights.append(session.acknowledge(now, close=True))
@@ -192,12 +216,12 @@ class WorkerMachine:
 
     def wake_at(self, now: float) -> float:
         """When ``requests`` may have something new, if nothing else happens until then."""
-        times = [math.inf]
+        times = [self._burst_until]
         for session in self._sessions.values():
             times += session.renew_at, session.fetch_from, session.acknowledge_from
             if session.flight is not None:
                 times.append(session.flight.sent_at + OVERDUE_S)
-        return min(time for time in times if time > now)
+        return min([time for time in times if time > now], default=math.inf)
 
     def answered(self, flight: Flight, answer: Answer, now: float) -> None:
         """Takes a broker's answer."""
@@ -235,7 +259,7 @@ class WorkerMachine:
         self._pause(session, error, now)
 
     def _fetch(self, now: float) -> Flight | None:
-        room = self.max_jobs - self.running
+        room = self._waiting.room
         if self._stopped or not self.askers or self._waiting or room <= 0 or self.fetching(now):
             return None
         if isinstance(self.error, LockLostError):
@@ -272,7 +296,7 @@ class WorkerMachine:
             elif self._stopped:
                 self._release_unstarted(lock)
             else:
-                self._waiting.append(lock)
+                self._waiting.add(lock)
         session.renew_at = min(session.renew_at, _next_renewal(session, now))
 
     def _acknowledged(
@@ -307,8 +331,7 @@ class WorkerMachine:
         for lock in session.locks.values():
             if lock.outcome is not None:
                 continue
-            if lock.running_since is None and left:
-                self._waiting.remove(lock)
+            if left and self._waiting.withdraw(lock):
                 self._release_unstarted(lock)
                 self._news.warnings.append(f"{lock}: released, because no job was asked for in {LEFT_S:g} s")
             elif lock.running_since is not None and now - lock.running_since >= self._job_timeout_s:
@@ -357,6 +380,7 @@ class WorkerMachine:
             self._lose(session, lock, reason)
 
     def _lose(self, session: BrokerSession, lock: Lock, reason: str, hint: str = "") -> None:
+        self.end_burst()
         session.drop(lock)
         if lock.error is not None or lock.record is None or lock.unstarted:
             return
@@ -364,7 +388,7 @@ class WorkerMachine:
         if lock.outcome is not None:
             self._fail(lock, lock.outcome)
         elif lock.running_since is None:
-            self._waiting.remove(lock)
+            self._waiting.withdraw(lock)
 
     def _fail(self, lock: Lock, outcome: int) -> None:
         lock.settled = True

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+from collections import deque
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
 from typing import Any, cast
@@ -35,7 +36,7 @@ CLOSE_S, LEAVE_S = 5.0, 2.0
 
 
 class Worker:
-    """One member of a share group, with its locks. All methods run in the client's event loop."""
+    """One member of a share group, with its locks. All methods but ``report`` run in the client's event loop."""
 
     def __init__(self, cluster: Cluster, group: str, topics: Sequence[str], settings: Mapping[str, Any]) -> None:
         """``settings`` are already ``checked``. Raises ConfigError."""
@@ -70,6 +71,8 @@ class Worker:
         self._troubles = Troubles()
         self._timer: clock.Timer | None = None
         self._step_due = False
+        self._reports: deque[Callable[[], None]] = deque()  # of the jobs that run, so ``max_jobs`` limits them
+        self._reports_due = False  # the loop will take them without a further wake-up
         self._changed = asyncio.Event()
         self._crash: BaseException | None = None
         self._loop = asyncio.get_running_loop()
@@ -111,6 +114,29 @@ class Worker:
                 return lock
             await self._changed.wait()
         return None
+
+    def report(self, call: Callable[[], None]) -> None:
+        """Runs ``call`` in the loop, with one wake-up for many calls. Raises RuntimeError if the loop is closed."""
+        self._reports.append(call)
+        if not self._reports_due or self._loop.is_closed():
+            self._reports_due = True
+            self._loop.call_soon_threadsafe(self._reported)
+
+    def _reported(self) -> None:
+        self._take_reports()
+        self._step_soon()
+
+    def _take_reports(self) -> None:
+        self._reports_due = False
+        for _ in range(len(self._reports)):
+            self._reports.popleft()()
+
+    async def confirmed(self, lock: Lock) -> None:
+        """Waits until the broker has confirmed an ended job's outcome, or never will."""
+        if not lock.settled:
+            self.machine.end_burst()
+            self._step_soon()
+            await self.until(lambda: lock.settled)
 
     def end(self, lock: Lock, outcome: int, reason: Reason | None = None) -> None:
         """Acknowledges a running job in the background."""
@@ -181,6 +207,7 @@ class Worker:
             self._loop.call_soon(self._step)
 
     def _step(self) -> None:
+        self._take_reports()
         self._step_due, now = False, clock.now()
         if self.stopped:
             self.machine.stop()
@@ -201,6 +228,8 @@ class Worker:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer = None if wake_at == math.inf else clock.Timer(wake_at, self._timer_over)
+        if self.machine.in_burst(now):
+            self._reports_due = True  # by the timer
         self._wake_program()
 
     def _timer_over(self) -> None:

@@ -11,8 +11,9 @@ from hypothesis import strategies as st
 from logeion.client.admin.redrive import job_of, letter_of
 from logeion.client.errors import ConnectionLostError
 from logeion.client.queues.locks import Lock, LockReader, Source
-from logeion.client.queues.machine import LEFT_S, OVERDUE_S, WorkerMachine
+from logeion.client.queues.machine import BURST_S, LEFT_S, OVERDUE_S, WorkerMachine
 from logeion.client.queues.session import Flight
+from logeion.client.queues.waiting import WaitingJobs
 from logeion.wire import apis, errors
 from logeion.wire.apis import ACK_ACCEPT, ACK_GAP, ACK_REJECT, ACK_RELEASE, ACK_RENEW
 from logeion.wire.reasons import REQUEST_REASONS_MAX, Reason
@@ -107,6 +108,56 @@ def test_outcomes_travel_with_the_next_fetch_in_ascending_ranges() -> None:
     assert acks(flight) == [(0, 1, ACK_ACCEPT), (2, 2, ACK_RELEASE), (3, 3, ACK_REJECT)]
     answer(machine, flight, 1, [2])
     assert all(lock.settled and lock.error is None for lock in locks) and machine.take(1).first == 2
+
+
+def test_the_outcomes_of_a_burst_leave_in_one_request_at_its_end() -> None:
+    machine, _ = running(0, fetched=4)
+    assert machine.take_in_burst(1) is None
+    machine.begin_burst(1)
+    for _ in range(3):
+        machine.end(machine.take_in_burst(1), ACK_ACCEPT, 1)
+        assert machine.requests(1) == []
+    assert machine.wake_at(1) == 1 + BURST_S and machine.take_in_burst(1 + BURST_S) is None
+    assert acks(only(machine, 1 + BURST_S)) == [(0, 2, ACK_ACCEPT)]
+
+
+@pytest.mark.parametrize("cause", ["ask", "stop", "renewal"])
+def test_a_burst_ends_early(cause: str) -> None:
+    machine, (lock,) = running(1, fetched=3)
+    now = LOCK_S / 3 if cause == "renewal" else 1
+    machine.begin_burst(now - BURST_S / 2)
+    machine.end(lock, ACK_ACCEPT, now)
+    if cause == "ask":
+        machine.ask(60)
+    elif cause == "stop":
+        machine.stop()
+    assert machine.take_in_burst(now) is None and acks(only(machine, now))[0] == (0, 0, ACK_ACCEPT)
+
+
+@pytest.mark.parametrize("cause", ["retry", "error", "lost lock"])
+def test_a_burst_leaves_unusual_jobs_to_the_loop(cause: str) -> None:
+    machine, _ = running(0, fetched=2)
+    renewal = only(machine, 10)
+    machine.begin_burst(10)
+    assert machine.take_in_burst(10).first == 0
+    if cause == "retry":
+        list(renewal.acknowledged[A])[1].delivery_count = 2
+    elif cause == "error":
+        machine.error = errors.ConfigError("for the program")
+    else:
+        machine.failed(renewal, ConnectionLostError("reset"), 10)
+    assert machine.take_in_burst(10) is None and machine.running == 1
+
+
+def test_a_job_is_either_taken_or_withdrawn_and_a_surplus_job_waits_for_room() -> None:
+    waiting, locks = WaitingJobs(2), [Lock(0, A, offset, offset) for offset in range(6)]
+    for lock in locks:
+        waiting.add(lock)
+    assert waiting.take() is locks[0]
+    assert [waiting.withdraw(locks[offset]) for offset in (0, 2, 1)] == [False, True, True]
+    assert (waiting.take(), waiting.take(), waiting.running) == (locks[3], None, 2)
+    waiting.ended()
+    assert (waiting.withdraw_all(), waiting.running, waiting.room) == (locks[4:], 1, 1)
 
 
 def test_running_and_waiting_jobs_are_renewed_until_the_program_has_left() -> None:

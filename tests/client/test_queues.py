@@ -9,12 +9,14 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 
 import msgspec
 import pytest
 
 import logeion
 import logeion.aio
+from logeion.client import telemetry
 from tests.client.queues import (
     LOCK,
     PATIENCE_S,
@@ -210,6 +212,65 @@ def test_a_job_that_was_only_fetched_ahead_keeps_its_attempts(client: logeion.Cl
             queue.run(lambda job, queue=queue: (seen.append((job.value, job.delivery_count)), queue.stop()))
     assert [value for value, _ in seen] == [b"a", b"b", b"c"]
     assert "KAFKA_BOOTSTRAP" in os.environ or [count for _, count in seen] == [1, 1, 1]
+
+
+def test_a_burst_needs_no_other_thread_and_obeys_decode_policy_receipts_and_stop(
+    client: logeion.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logeion.client.queues.machine.BURST_S", 3600.0)
+    name = jobs(
+        client, [b"junk" if number == 5 else b'{"number":%d}' % number for number in range(20)], {LOCK: "60000"}
+    )
+    decoded_in, done = {}, []
+
+    class Noted(Order):
+        def __post_init__(self) -> None:
+            decoded_in[self.number] = threading.current_thread()
+
+    def work(job: logeion.Job[bytes, Noted]) -> None:
+        done.append(job.value.number)
+        if job.offset == 8:
+            job.accept().result(PATIENCE_S)
+        elif job.offset == 12:
+            queue.stop()
+
+    with client.queue(logeion.Topic(name, value=Noted, on_decode_error="skip"), group=name, max_jobs=20) as queue:
+        queue.run(work)
+    assert done == [*range(5), *range(6, 13)] and telemetry.CONSUMED.read()[name, name] == 13
+    with client.queue(name, group=name, max_jobs=20) as queue:
+        rest = [next_job(queue) for _ in range(7)]
+    assert [job.offset for job in rest] == list(range(13, 20))
+    if "KAFKA_BOOTSTRAP" not in os.environ:
+        assert [number for number in done if decoded_in[number] is not threading.current_thread()] == [0, 6, 9]
+        assert {job.delivery_count for job in rest} == {1}
+
+
+def test_the_outcomes_of_a_burst_leave_without_a_further_call(
+    client: logeion.Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("logeion.client.queues.machine.BURST_S", 0.2)
+    name = jobs(client, [b"a", b"b", b"c"])
+    with client.queue(name, group=name, max_jobs=3) as queue:
+        for _ in range(3):
+            next_job(queue).accept()
+        wait_until_finished(client, name)
+
+
+def test_threads_that_are_stopped_amid_short_jobs_run_each_job_once(client: logeion.Client) -> None:
+    name, done = jobs(client, [b"%d" % number for number in range(2000)]), []
+
+    def work(job: logeion.Job[bytes, bytes]) -> None:
+        done.append((job.offset, job.delivery_count))
+        os.sched_yield()
+        if job.offset % 450 == 449 or len(done) >= 2000:
+            queue.stop()
+
+    while len(done) < 2000:
+        with ThreadPoolExecutor(4) as pool, client.queue(name, group=name, max_jobs=200) as queue:
+            list(pool.map(queue.run, [work] * 4, timeout=PATIENCE_S))
+    assert sorted(offset for offset, _ in done) == list(range(2000))
+    assert "KAFKA_BOOTSTRAP" in os.environ or {count for _, count in done} == {1}
+    wait_until_finished(client, name)
 
 
 @pytest.mark.parametrize("max_jobs", [1, 5])
