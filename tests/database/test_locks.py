@@ -43,7 +43,8 @@ def impatient(db, kind):
 
 
 def widening(kind):
-    postgres, mysql = re.findall(r"ALTER TABLE logeion_outbox_locks[^`]*", (ROOT / "docs/use/databases.md").read_text())
+    page = (ROOT / "docs/operate/upgrading.md").read_text()
+    postgres, mysql = re.findall(r"ALTER TABLE logeion_outbox_locks[^`]*", page)
     return postgres if kind == "postgresql" else mysql
 
 

@@ -3,6 +3,7 @@
 - A block whose first line is ``# NAME`` is a file. With ``# NAME, at the end`` it is appended to that file.
 - A ``console`` block has commands, each with its whole output. pip's output is not shown.
 - A command with the comment ``# keeps running`` gets its own terminal. The lines below it are a part of its output.
+- After ``$ logeion shell``, each line with the prompt ``logeion>`` is piped into that shell.
 - A ``text`` block has lines that one of these commands prints later.
 - ``<!-- Ctrl-C -->`` stops the newest of these commands.
 - A ``sh`` block has make targets, which `make matrix` runs in a fresh clone.
@@ -13,6 +14,7 @@ In an output, "…" stands for any text. Durations, megabytes and the widths of 
 from __future__ import annotations
 
 import re
+import shlex
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -49,6 +51,10 @@ def steps(page: str) -> Iterator[Step]:
     for language, text in STEP.findall(page):
         if not text:
             yield CtrlC()
+        elif language == "console" and text.startswith("$ logeion shell\nlogeion> "):
+            for example in text.split("\nlogeion> ")[1:]:
+                line, _, output = example.partition("\n")
+                yield Command(f"logeion shell <<< {shlex.quote(line)}", output)
         elif language == "console" and text.startswith("$ "):
             for example in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]:
                 yield Command(*example.split("\n", 1))

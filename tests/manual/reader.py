@@ -26,7 +26,7 @@ from tests.manual.downloads import TRINO, WHEELS
 
 INSTALL = pages.Command("pip install .", "")
 # These commands change nothing, and show a state that takes a moment to come about. So they are polled.
-ONLY_LOOKS = re.compile(r"logeion (tree|consume|topic describe|cluster health$|group (lag|members))\b")
+ONLY_LOOKS = re.compile(r"logeion (shell <<< '?)?(tree|consume|topic describe|cluster health$|group (lag|members))\b")
 COMMAND_S, STATE_S = 300, 60
 
 
