@@ -22,12 +22,12 @@ UNSEARCHED = "---\nsearch:\n  exclude: true\n---\n"
 
 
 def on_config(config: MkDocsConfig) -> None:
-    """The navigation is the headings and tables of docs/README.md."""
+    """The navigation is the headings and lists of docs/README.md."""
     config.nav = entries = [{"Contents": "README.md"}]
     for line in (DOCS / "README.md").read_text(encoding="utf-8").splitlines():
         if line.startswith("## "):
             config.nav.append({line[3:]: (entries := [])})
-        elif row := re.match(r"\| \[(.+?)\]\((.+?)\)", line):
+        elif row := re.match(r"- \[(.+?)\]\((.+?)\)", line):
             entries.append({row[1]: row[2]})
 
 
