@@ -21,7 +21,7 @@ from tests.harness.broker import Broker, running_broker
 from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
 
-CONNECTIONS, WITHIN_S = 20, 240.0
+CONNECTIONS, WITHIN_S = 200, 240.0
 
 
 def measure(broker: Broker, count: int) -> None:
@@ -35,7 +35,7 @@ def measure(broker: Broker, count: int) -> None:
 
         began = time.monotonic()
         with ThreadPoolExecutor(CONNECTIONS) as threads:
-            list(threads.map(part, range(CONNECTIONS)))
+            list(threads.map(part, range(min(times, CONNECTIONS))))
         seconds, processes = time.monotonic() - began, [psutil.Process(pid) for pid in broker.processes()]
         files, cpu_s = sum(each.num_fds() for each in processes), sum(sum(each.cpu_times()[:4]) for each in processes)
         mib = pss_bytes(broker.pid) / 2**20

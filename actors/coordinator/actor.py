@@ -44,6 +44,8 @@ log: logging.Logger = logging.getLogger(__name__)
 GOODBYE_S = 0.5
 # How long a Coordinator stays idle if more than half of ``groups.coordinators_max`` ran at its start.
 CROWDED_IDLE_S = 1.0
+# See ``GroupService``. On a busy node the request that has caused a start may come seconds after it.
+CROWDED_GRACE_S = 15.0
 
 # With these requests the server assigns partitions, so it must know the topics first.
 NEED_TOPICS = (ConsumerHeartbeat, ShareHeartbeat, ChangeShareTopics)
@@ -90,6 +92,7 @@ class CoordinatorShell(StateLogShell):
             store=store,
             index=index,
             idle_s=min(idle_s, CROWDED_IDLE_S) if CROWDED in self.spec.configs else idle_s,
+            grace_s=min(idle_s / 4, CROWDED_GRACE_S) if CROWDED in self.spec.configs else 0.0,
             went_idle=self._went_idle,
             on_state=lambda state: self.tell_node(GroupChanged(group=group, state=state)),
         )

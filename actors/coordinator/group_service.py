@@ -46,6 +46,9 @@ class GroupService(Component):
 
     ``went_idle()`` is called once, when the group needs no process any more. By then requests are refused, so that
     gateways ask the next Coordinator. ``on_state`` gets each new state of the group.
+
+    ``grace_s`` goes with a short ``idle_s``. The first request may take so much longer to come, and a group that stays
+    in use is checked for idleness only so often.
     """
 
     def __init__(
@@ -59,6 +62,7 @@ class GroupService(Component):
         idle_s: float,
         went_idle: Callable[[], None],
         on_state: Callable[[str], None],
+        grace_s: float = 0.0,
     ) -> None:
         super().__init__(system.loop)
         self.machine = machine
@@ -84,8 +88,9 @@ class GroupService(Component):
         # For how long this Coordinator has not run, in all.
         self._stalled_s = 0.0
         self._settling = self._topics_due = False
-        self._idle_s = idle_s
-        self._touched = self.loop.time()
+        self._idle_s, self._grace_s = idle_s, grace_s
+        self._began = self.loop.time()
+        self._touched = self._began + grace_s
 
     def now(self) -> Now:
         """The machine's clock and the wall's. The first stands still in a stall, so that no member expires by that."""
@@ -307,7 +312,8 @@ class GroupService(Component):
             return
         rest = self._touched + self._idle_s - self.loop.time()
         if rest > 0 or not self.machine.idle:
-            self.after(max(rest, self._idle_s / 4), self._deciding.call, self._look_idle)
+            backoff_s = min(self.loop.time() - self._began, self._grace_s) if not self.machine.idle else 0.0
+            self.after(max(min(rest, self._idle_s), self._idle_s / 4, backoff_s), self._deciding.call, self._look_idle)
             return
         self.leaving = True
         self.follow(self.machine.expire(self.now()))

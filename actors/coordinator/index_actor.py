@@ -63,6 +63,7 @@ class IndexShell(CompanionShell):
         self._line = Line(system.pacer, self.loop)
         # The groups whose Coordinator has read its group here and still runs, with that Coordinator's lane.
         self._coordinators: dict[str, Lane] = {}
+        self._group_of_lane: dict[Lane, str] = {}
         # The records of each Coordinator that is between two parts of its load.
         self._loading: dict[Lane, list[tuple[Stored, bool]]] = {}
         self._asked: dict[str, float] = {}
@@ -97,7 +98,8 @@ class IndexShell(CompanionShell):
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
         """Forget the Coordinator at this lane."""
         self._loading.pop(lane, None)
-        for group in [group for group, coordinator in self._coordinators.items() if coordinator is lane]:
+        group = self._group_of_lane.pop(lane, None)
+        if group is not None and self._coordinators.get(group) is lane:
             del self._coordinators[group]
 
     @handles(*get_args(Question))
@@ -142,6 +144,7 @@ class IndexShell(CompanionShell):
             if self.index.kafka_format:
                 lane.tell(m.UseKafkaFormat())
             self._coordinators[message.group] = lane
+            self._group_of_lane[lane] = message.group
             self._asked.pop(message.group, None)
         gone: list[str] = []
         if not more and self._topics.known.is_set():

@@ -97,8 +97,11 @@ class Machine:
         self._watches: dict[Hashable, tuple[Ticket, int]] = {}
         # The newest incarnation of each writer that opened a session in this epoch.
         self._writers: dict[str, int] = {}
-        # The lane of each of these writers. Those whose lane has closed have None, in the order of closing.
+        # The open lane of each of these writers, and the writers that were opened on each lane.
         self._writer_lanes: dict[str, Hashable] = {}
+        self._lane_writers: dict[Hashable, dict[str, None]] = {}
+        # The writers whose lanes have closed, in the order of closing.
+        self._parted_writers: dict[str, None] = {}
         # The highest incarnation of all forgotten writers. The incarnations of one partition's writers come from one
         # counter, so this refuses each older incarnation of a forgotten writer.
         self._forgotten = -1
@@ -218,6 +221,8 @@ class Machine:
         if error is not None:
             return [Answer(ticket, refusal(error, self.epoch))]
         self._writers[writer], self._writer_lanes[writer] = incarnation, lane
+        self._lane_writers.setdefault(lane, {})[writer] = None
+        self._parted_writers.pop(writer, None)
         return [Answer(ticket, WriterOpened(end=self.offsets.end))]
 
     def synced(self, end: int, now: float) -> list[Effect]:
@@ -348,7 +353,7 @@ class Machine:
     def lane_closed(self, lane: Hashable, now: float) -> list[Effect]:
         """This lane, a gateway's, a follower's or a writer's, is closed."""
         self._watches.pop(lane, None)
-        if self._writer_lanes:
+        if self._lane_writers:
             self._writer_parted(lane)
         if self.progress.followers:
             self.progress.lane_closed(lane, now)
@@ -413,12 +418,12 @@ class Machine:
 
     def _writer_parted(self, lane: Hashable) -> None:
         """The last few stay known. Otherwise each end of a writer would refuse the others that are just starting."""
-        lanes = self._writer_lanes
-        for writer in [writer for writer, its_lane in lanes.items() if its_lane == lane]:
-            del lanes[writer]
-            lanes[writer] = None
-        for writer in [writer for writer, its_lane in lanes.items() if its_lane is None][:-PARTED_MAX]:
-            del lanes[writer]
+        for writer in self._lane_writers.pop(lane, {}):
+            if self._writer_lanes.get(writer) == lane:
+                del self._writer_lanes[writer]
+                self._parted_writers[writer] = None
+        for writer in list(self._parted_writers)[:-PARTED_MAX]:
+            del self._parted_writers[writer]
             self._forgotten = max(self._forgotten, self._writers.pop(writer))
 
     def _ask_sync(self, effects: list[Effect]) -> None:

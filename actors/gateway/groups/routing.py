@@ -24,6 +24,7 @@ from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError, socket_path
 from ...lanes.pool import LanePool
 from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
+from ...runtime.waiters import Waiters
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
 from ..core.requests import Deadline, each
@@ -40,6 +41,8 @@ Reply = TypeVar("Reply", bound=m.Message)
 START_S = 5.0
 # After this time Node is asked again for the Coordinator, in case Node has restarted meanwhile.
 REMIND_S = 0.5
+# If many requests wait, each asks less often, so that Node has time for the starts.
+REMINDERS_PER_S = 500
 RETRY_S = 0.005
 # How long a read that has timed out waits to learn that this node is not cut off.
 CONFIRM_S = 1.0
@@ -83,6 +86,11 @@ class Groups(CoordinatorTopic):
         self._run_dir = run_dir
         self._sites: dict[str | Key, Site] = {}
         self._failed: dict[str, str] = {}
+        self._waiting = 0
+
+    @cached_property
+    def _starts(self) -> Waiters:
+        return Waiters(self._cluster.loop)
 
     @cached_property
     def _pool(self) -> LanePool[Site]:
@@ -101,10 +109,12 @@ class Groups(CoordinatorTopic):
             case m.CoordinatorRunning(group=group):
                 self._failed.pop(group, None)
                 self._arrived(group, message.incarnation, coordinator_socket(group))
+                self._starts.changed([group])
             case m.CoordinatorStopped(group=group):
                 self._ended(group, message.incarnation)
                 if message.cause:
                     self._failed[group] = message.cause
+                    self._starts.changed([group])
             case m.IndexRunning():
                 key = (message.topic_id, message.partition)
                 self._arrived(key, message.incarnation, index_socket(*key))
@@ -192,10 +202,19 @@ class Groups(CoordinatorTopic):
                 self._forget(site)
             self._failed.pop(group, None)
             cluster.tell_node(m.EnsureCoordinator(group=group, topic_id=topic_id, partition=partition))
-            await cluster.wait_until(lambda: self._settled(group), min(REMIND_S, deadline.left))
+            await self._wait_for_start(group, deadline)
             if group in self._failed:
                 raise CoordinatorNotAvailableError(f"the coordinator of {group} cannot start: {self._failed[group]}")
         raise CoordinatorLoadInProgressError(f"the coordinator of {group} is starting")
+
+    async def _wait_for_start(self, group: str, deadline: Deadline) -> None:
+        """Thousands of groups may wait after a failover. So a start wakes only its own group's requests."""
+        self._waiting += 1
+        remind_s = max(REMIND_S, self._waiting / REMINDERS_PER_S)
+        try:
+            await self._starts.wait(lambda: None if self._settled(group) else group, min(remind_s, deadline.left))
+        finally:
+            self._waiting -= 1
 
     def _settled(self, group: str) -> bool:
         return group in self._failed or self._serving(group) is not None

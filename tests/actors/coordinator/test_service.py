@@ -248,3 +248,20 @@ def test_a_thread_assigns_many_partitions_while_later_requests_wait(monkeypatch:
         assert len(answers[2][1].assignment[0].partitions) == MANY + 1
 
     asyncio.run(run())
+
+
+def test_a_short_idle_time_waits_for_the_first_request_and_seldom_checks_a_group_in_use() -> None:
+    def checks(*, idle: bool) -> list[float]:
+        """When the service checks for idleness in its first minute, without any request."""
+        times = [0.0]
+        loop, machine = Mock(time=lambda: times[-1]), Mock(idle=idle)
+        parts = {name: Mock() for name in ("store", "index", "went_idle", "on_state")}
+        service = group_service.GroupService(Mock(loop=loop), Mock(), machine, idle_s=1, grace_s=15, **parts)
+        service.follow = Mock()
+        while times[-1] < 60 and not service.leaving:
+            service._look_idle()
+            times.append(times[-1] + loop.call_later.call_args.args[0])
+        return times[:-1]
+
+    assert checks(idle=True)[-1] == 16
+    assert len(checks(idle=False)) < 10
