@@ -80,7 +80,9 @@ class Transactions:
 
     def objection(self, header: BatchHeader, enlisted_at: int, from_zero: bool) -> KafkaError | None:
         """The error for a transactional batch that must not be appended; see ``Append``."""
-        if not self.would_open(header):
+        # A group's batch has no sequence. If the group has held it, the next transaction may be open already.
+        late = header.base_sequence < 0 <= enlisted_at and self.ended_since(header, enlisted_at)
+        if not late and not self.would_open(header):
             return None
         if enlisted_at < 0 or self.ended_since(header, enlisted_at):
             return InvalidTxnStateError(f"producer {header.producer_id} has no ongoing transaction with this partition")

@@ -102,6 +102,8 @@ async def test_a_groups_batch_needs_a_verification_that_is_newer_than_the_last_m
         await lane.request(m.OpenWriter(epoch=1, writer="g", incarnation=0), timeout_s=10)
         sent = [peer.abort(), *(peer.write(0, writer="g", enlisted_at=at) for at in (-1, 0, 1, -1))]
         assert await asyncio.gather(*sent) == [0, -48, -48, 1, 2]
+        # Offsets of the aborted transaction, which the group has held, do not join the open one.
+        assert [await peer.write(0, writer="g", enlisted_at=at) for at in (0, 1)] == [-48, 3]
 
 
 @running
