@@ -123,7 +123,9 @@ class GroupService(Component):
             return
         if isinstance(message, m.ListGroups):
             # A list is no use of the group, so it does not keep an idle Coordinator running.
-            lane.reply(request, m.GroupsListed(groups=[self.machine.entry()] if self.machine.exists else []))
+            listed = m.GroupsListed(groups=[self.machine.entry()] if self.machine.exists else [])
+            # After a refusal the gateway lists the entry of the index.
+            lane.reply(request, self._writer.refusal or listed)
             return
         joins = isinstance(message, (m.ConsumerHeartbeat, m.ShareHeartbeat)) and not message.member_epoch
         served_if_held = isinstance(message, (HEARTBEATS, READS)) and not joins

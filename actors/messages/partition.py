@@ -21,7 +21,8 @@ def leader_socket(topic_id: str, partition: int) -> str:
 class Append(Message, frozen=True, kw_only=True):
     """Gateway to Partition: append the payload, one record batch, in this epoch; ``acks`` is -1, 0 or 1.
 
-    A ``writer`` is refused unless its ``incarnation`` is the one that last sent ``OpenWriter``.
+    A ``writer`` is refused unless its ``incarnation`` is the one that last sent ``OpenWriter``. Once its batch is
+    refused for lack of replicas or disk space, so are its later batches with the same ``attempt``, unless that is 0.
 
     ``enlisted_at`` is an offset that the log had reached before the TransactionCoordinator confirmed this partition. A
     batch opens a transaction only if its producer has no marker from that offset on (KIP-890). ``from_zero``: each
@@ -35,6 +36,7 @@ class Append(Message, frozen=True, kw_only=True):
     incarnation: int = 0
     enlisted_at: int = -1
     from_zero: bool = False
+    attempt: int = 0
 
 
 class Appended(Message, frozen=True, kw_only=True):

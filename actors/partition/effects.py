@@ -31,6 +31,7 @@ class Mail:
         batch: object,
         writer: str = "",
         incarnation: int = 0,
+        attempt: int = 0,
     ) -> None:
         self.ticket = ticket
         self.epoch = epoch
@@ -39,6 +40,7 @@ class Mail:
         self.batch = batch
         self.writer = writer
         self.incarnation = incarnation
+        self.attempt = attempt
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)

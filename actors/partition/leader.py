@@ -258,7 +258,16 @@ class LeaderService:
             deadline = self._time() + message.timeout_ms / 1000
             header = checked(frame.data, self.log.config.max_message_bytes, message.writer)
             batch = Batch(frame, header, message.enlisted_at, message.from_zero)
-            mail = Mail(ticket, message.epoch, message.acks, deadline, batch, message.writer, message.incarnation)
+            mail = Mail(
+                ticket,
+                message.epoch,
+                message.acks,
+                deadline,
+                batch,
+                message.writer,
+                message.incarnation,
+                message.attempt,
+            )
             self._inspections.take(mail, batch)
         elif type(message) is Persisted:
             self._run(self.machine.persisted(lane, message, self._time()))

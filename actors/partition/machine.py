@@ -105,6 +105,8 @@ class Machine:
         # The highest incarnation of all forgotten writers. The incarnations of one partition's writers come from one
         # counter, so this refuses each older incarnation of a forgotten writer.
         self._forgotten = -1
+        # The last ``Append.attempt`` of each writer in which a batch was refused.
+        self._refused_attempts: dict[str, int] = {}
 
     @property
     def high_watermark(self) -> int:
@@ -167,14 +169,22 @@ class Machine:
             return self.check_epoch(item.epoch)
         if item.writer and self._writers.get(item.writer) != item.incarnation:
             return _fenced(item.writer, item.incarnation)
+        if item.attempt and self._refused_attempts.get(item.writer) == item.attempt:
+            return errors.NotEnoughReplicasError("an earlier batch was refused for lack of replicas or disk space")
         if item.acks == ACKS_ALL:
             if len(self.progress.isr.committed) < self.progress.min_isr:
+                self._refuse_attempt(item)
                 return errors.NotEnoughReplicasError(
                     f"{len(self.isr)} in-sync replicas, {self.progress.min_isr} are needed"
                 )
         elif item.acks not in (ACKS_NONE, ACKS_LEADER):
             return errors.InvalidRequiredAcksError(f"acks must be -1, 0 or 1, not {item.acks}")
         return None
+
+    def _refuse_attempt(self, item: Mail) -> None:
+        """A writer's batches build on each other, so none may be written without this one."""
+        if item.attempt:
+            self._refused_attempts[item.writer] = item.attempt
 
     def written(
         self, batches: list[Mail], results: list[Written | errors.KafkaError], end: int, now: float
@@ -184,6 +194,8 @@ class Machine:
         for at, item in enumerate(batches):
             result = results[at]
             if not isinstance(result, Written):
+                if isinstance(result, errors.KafkaStorageError):
+                    self._refuse_attempt(item)
                 effects.append(Answer(item.ticket, refusal(result, self.epoch)))
                 continue
             answer = Appended(
@@ -223,6 +235,7 @@ class Machine:
         self._writers[writer], self._writer_lanes[writer] = incarnation, lane
         self._lane_writers.setdefault(lane, {})[writer] = None
         self._parted_writers.pop(writer, None)
+        self._refused_attempts.pop(writer, None)
         return [Answer(ticket, WriterOpened(end=self.offsets.end))]
 
     def synced(self, end: int, now: float) -> list[Effect]:
@@ -424,6 +437,7 @@ class Machine:
                 self._parted_writers[writer] = None
         for writer in list(self._parted_writers)[:-PARTED_MAX]:
             del self._parted_writers[writer]
+            self._refused_attempts.pop(writer, None)
             self._forgotten = max(self._forgotten, self._writers.pop(writer))
 
     def _ask_sync(self, effects: list[Effect]) -> None:

@@ -185,7 +185,9 @@ class StateWriter(Component):
         self._partition = partition
         self._suspicion = suspicion
         self._on_failed = on_failed
-        self._append = append_of(session)
+        self._append = replace(append_of(session), attempt=1)
+        # Whether the partition refuses the rest of this attempt. The next begins when all appends are answered.
+        self._attempt_refused = False
         self._probe = Watch(epoch=session.epoch, offset=-1)
         self._unsent: deque[_Batch] = deque()
         self._flushing = False
@@ -244,7 +246,7 @@ class StateWriter(Component):
 
     def _flush(self) -> None:
         self._flushing = False
-        while self._unsent and not self._held:
+        while self._unsent and not self._held and not self._attempt_refused:
             if self._unsent[0].number - self.done > (TRANSACTIONAL_APPENDS if self._unsent[0].transaction else APPENDS):
                 return
             self._under_way += 1
@@ -256,6 +258,11 @@ class StateWriter(Component):
 
         def on_reply(reply: AnyMessage | LaneError) -> None:
             self._under_way -= 1
+            if isinstance(reply, RefusedError) and reply.code in RETRIABLE:
+                self._attempt_refused = True
+            if self._attempt_refused and not self._under_way:
+                self._attempt_refused = False
+                self._append = replace(self._append, attempt=self._append.attempt + 1)
             if isinstance(reply, Appended):
                 if self._held and min(self._held) < batch.number:
                     self._on_failed(LaneError("a batch was written behind one that was refused"))

@@ -121,10 +121,11 @@ async def test_a_refused_commit_is_not_shown_until_it_is_written_and_heartbeats_
 
 
 @pytest.mark.asyncio
-async def test_no_heartbeat_shows_a_refused_change_of_the_members() -> None:
+async def test_no_heartbeat_or_list_shows_a_refused_change_of_the_members() -> None:
     service, lanes = await serving(BEAT)
     await answer_append(lanes, 0, TOO_FEW)
     assert (await ask(service, replace(BEAT, member_epoch=1))).code == UNAVAILABLE
+    assert (await ask(service, m.ListGroups())).code == UNAVAILABLE
 
 
 @pytest.mark.asyncio
@@ -134,6 +135,16 @@ async def test_refused_batches_are_sent_again_one_at_a_time_and_in_order() -> No
     assert await answer_append(lanes, 3, APPENDED) == first
     assert lanes.partition.call.call_count == 4
     assert await answer_append(lanes, 4, APPENDED) == last
+    assert [call.args[0].attempt for call in lanes.partition.call.call_args_list] == [1, 1, 1, 2, 2]
+
+
+@pytest.mark.asyncio
+async def test_a_new_attempt_follows_a_refused_transaction_which_is_not_held() -> None:
+    service, lanes = await serving(PENDING)
+    await answer_append(lanes, 0, TOO_FEW)
+    service.take(lanes.gateway, 1, PENDING)
+    await answer_append(lanes, 1, APPENDED)
+    assert lanes.partition.call.call_args.args[0].attempt == 2
 
 
 @pytest.mark.asyncio

@@ -239,6 +239,23 @@ def test_a_writers_new_incarnation_is_told_the_end_and_the_old_one_is_refused() 
     assert answers(machine.open_writer("lane4", "o4", 6, "group", 3)) == {"o4": -6}
 
 
+@pytest.mark.parametrize("lacking", ["replicas", "disk space"])
+def test_no_batch_of_a_writer_passes_a_refused_one(lacking: str) -> None:
+    machine, refused = leader(durable=False), -errors.NotEnoughReplicasError.code
+    machine.open_writer("lane", "o", 7, "group", 1)
+    first, second, again = (Mail("a", 7, ALL, 1.0, None, "group", 1, attempt) for attempt in (1, 1, 2))
+    if lacking == "replicas":
+        machine.progress.min_isr = 2
+        machine.take([first])
+        machine.progress.min_isr = 1
+    else:
+        machine.written([first], [errors.KafkaStorageError("full")], 0, 0.0)
+    assert answers(append(machine, 0.0, second)) == {"a": refused}
+    assert answers(append(machine, 0.0, again)) == {"a": 0}
+    machine.open_writer("next", "o", 7, "group", 2)
+    assert answers(append(machine, 0.0, Mail("a", 7, ALL, 1.0, None, "group", 2, 1))) == {"a": 10}
+
+
 def come_and_go(machine, incarnations) -> None:
     for number in incarnations:
         assert machine.open_writer(number, "o", 7, f"group-{number}", number) == [Answer("o", WriterOpened(end=0))]
