@@ -109,6 +109,8 @@ class GatewayShell(Shell):
     def on_node_lane(self) -> None:
         """Tell Node where clients connect, also a Node that has restarted."""
         if hasattr(self, "port"):
+            # A new Node judges anew, and does not take back what the old one has said.
+            self.gateway.cluster.cut_off_from = []
             self.tell_node(m.ListenersBound(addresses=self.port.addresses))
 
     def work(self) -> dict[str, m.Work]:
@@ -138,6 +140,14 @@ class GatewayShell(Shell):
         """This host's Controller may wait for the disk. Clients would then get old metadata here, again and again."""
         if hasattr(self, "port"):
             self.port.refuse(REFUSE_S, "the node's disk hangs")
+
+    @handles(m.CutOffJudged)
+    def _cut_off_judged(self, lane: Lane, request: int, message: m.CutOffJudged) -> None:
+        """Other nodes may lead by now. A client asks them only when it loses its connection."""
+        cluster = self.gateway.cluster
+        if message.nodes and not cluster.cut_off_from:
+            self.disconnect_clients("the node is cut off")
+        cluster.cut_off_from = message.nodes
 
     @handles(m.DescribeLogs)
     def _counters(self, lane: Lane, request: int, asked: m.DescribeLogs) -> m.LogsDescribed:

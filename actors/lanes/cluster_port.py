@@ -55,6 +55,7 @@ LOOK_S = 0.005
 FRESH_NS = 20_000_000
 HELD: bytes = LEADER_SOCKETS.encode()
 COMPLAIN_S = 1.0
+NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 SECRET_MIN, SECRET_MAX = 16, 4096
 NOT_ACCEPTED = "the peer did not accept our proof: is the secret the same? Is cluster.generation?"
 
@@ -418,6 +419,16 @@ async def has_ended(
         with contextlib.closing(await _open(loop, host, port, tls)) as connection:
             _, status, _ = await _prove(connection, handshake.PROBE + actor, secret, tls)
     return status == handshake.ENDED
+
+
+async def reaches_host(loop: asyncio.AbstractEventLoop, host: str, port: int) -> bool:
+    """Whether that host's kernel accepts or refuses a connection. Also True if this process lacks the means to ask."""
+    try:
+        async with asyncio.timeout(HANDSHAKE_S):
+            (await _connect(loop, host, port)).close()
+    except OSError as error:
+        return isinstance(error, ConnectionError) or error.errno in NO_RESOURCES
+    return True
 
 
 @contextlib.asynccontextmanager

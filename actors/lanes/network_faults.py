@@ -58,6 +58,12 @@ def delay_s(faults: Sequence[Fault], me: Hello, peer: Hello) -> float:
     return found
 
 
+def cuts_hosts(faults: Sequence[Fault], node: int, other: int) -> bool:
+    """Whether a real network with these faults would allow no new connection between the two nodes."""
+    here, there = (Hello(actor="host", kind="node", node=number, pid=0) for number in (node, other))
+    return any(_cuts(fault, here, there) or _cuts(fault, there, here) for fault in faults)
+
+
 def _cuts(fault: Fault, me: Hello, peer: Hello) -> bool:
     if fault.verb == "ring":
         ring = [target.node for target in fault.targets]

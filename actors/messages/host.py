@@ -97,6 +97,12 @@ class DiskHangs(Message, frozen=True, kw_only=True):
     """Node to a Gateway, in place of each heartbeat: the disk hangs, so clients should use other nodes."""
 
 
+class CutOffJudged(Message, frozen=True, kw_only=True):
+    """Node to a Gateway: this node is cut off from ``nodes``, which clients should use. Empty: it is not cut off."""
+
+    nodes: list[int]
+
+
 class AwaitReady(Message, frozen=True, kw_only=True):
     """The command to Node: answer with Ready once clients can be served and ``nodes`` nodes are unfenced."""
 
@@ -131,6 +137,7 @@ AnyHostMessage = (
     | Suspect
     | DiskFull
     | DiskHangs
+    | CutOffJudged
     | InjectActorFault
     | AwaitReady
     | AwaitSweep

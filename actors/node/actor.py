@@ -35,6 +35,7 @@ from ..storage import identity
 from .chaos.injector import Injector
 from .chaos.steering import NodeSteering
 from .controller_lane import BEAT_S, ControllerLane
+from .cut_off import CutOffWatch
 from .disk import clean_shutdown
 from .disk.sweeper import Sweeper
 from .disk.watch import DiskWatch
@@ -133,6 +134,13 @@ class NodeShell(Shell):
         self._inspector = Inspector(self, self.machine, self._lanes)
         self._injector = Injector(self, self.machine, self._inspector, self.repairs)
         self.steering: NodeSteering = NodeSteering(self, self.machine.state, self._inspector, self._injector)
+        self._cut_off = CutOffWatch(
+            self.system,
+            self.config,
+            self.machine,
+            tell=lambda nodes: self._do(events.ToGateways(message=m.CutOffJudged(nodes=nodes))),
+            fault_cuts=self._injector.cuts_link_to,
+        )
         self._listeners = [self.system.listen(socket_path(spec.run_dir, "node"), self._on_lane)]
         self._hosts: HostPort | None = None
         self._detours: LanePool[int] | None = None
@@ -186,6 +194,7 @@ class NodeShell(Shell):
         self.monitor.close()
         self._sweeper.close()
         self._disk.cancel_tasks()
+        self._cut_off.cancel_tasks()
         if not self._killed and not self.machine.state.actors:
             clean_shutdown.leave(self.data_dir, self.identity.directory_id, self.system.files)
 
@@ -217,6 +226,8 @@ class NodeShell(Shell):
         if not self._concluding:
             self._concluding = True
             self.loop.call_soon(self._conclude)
+        if isinstance(event, events.BeatAnswered):
+            self._cut_off.heartbeat_answered()
         if isinstance(event, m.Committed) and self.machine.state.caught_up:
             self.monitor.chronicle.members(self.machine.image, self.machine.state.quorum_leader)
             self._note_levels()

@@ -46,6 +46,8 @@ class ClusterView(Component):
         self.applied: int = 0
         # The node that leads the metadata quorum, as far as this node's Controller knows; -1 if there is none.
         self.quorum_leader = -1
+        # While this node is cut off: the nodes that it cannot reach. Node tells only the Gateways.
+        self.cut_off_from: list[int] = []
         # Grows with every change of the image or of the processes that run here.
         self.changes: int = 0
         # The epochs of the leaders that run on this host, as Node says.
@@ -79,7 +81,11 @@ class ClusterView(Component):
         """The node to which clients shall send administrative requests: the quorum's leader if they can reach it.
 
         Otherwise it is this node, because every node passes such requests on.
+        A node that is cut off names one of the other side.
         """
+        for node in self.cut_off_from:
+            if node in self.image.brokers and node not in self.image.fenced:
+                return node
         leader = self.quorum_leader
         return leader if leader in self.image.brokers and leader not in self.image.fenced else self.node
 

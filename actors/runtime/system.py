@@ -112,6 +112,10 @@ class System:
         ``ConfigError``."""
         return await cluster_port.has_ended(self.loop, host, port, target, secret=self.secret(), tls=self.tls())
 
+    async def reaches_host(self, host: str, port: int) -> bool:
+        """Whether the network to this cluster port works, whatever the processes of that host do."""
+        return await cluster_port.reaches_host(self.loop, host, port)
+
     # The rest
 
     def true_ms(self) -> int:

@@ -23,6 +23,7 @@ from tests.hosts.cluster import HostCluster
 from tests.hosts.host import Host
 from tests.hosts.load import HostRun
 from tests.hosts.network import Link, between
+from tests.hosts.progress import stalled_clients
 
 # How long a fault lasts: longer than a node's session, so that the cluster must act.
 LASTS_S = (1.2, 2.4)
@@ -39,6 +40,8 @@ SECOND = ("power_one", "unplug", "split_halves", "disk_full", "disk_slow", "no_f
 LATE_S = (3.0, 6.0)
 # Writing must go on so soon after a host or its disk has begun to hang.
 HANG_S = 10.0
+# Clients must go on so soon after a host was cut off. Before that, they get some time to recover from earlier faults.
+CUT_OFF_S, RECOVER_S = 30.0, 15.0
 HANGS = ("voter_hangs", "voter_disk_hangs", "broker_hangs", "broker_disk_hangs")
 BAD_COPIES = tuple(f"power_all_{harm}" for harm in ("cut_short", "flipped", "emptied", "rolled_back"))
 # The faults that need three replicas. With two and min.insync.replicas=1, a lost copy may be the only one in sync.
@@ -262,6 +265,23 @@ class HostFaults(Faults):
     def split_one_way(self) -> Injected:
         return self._split(self.chance.choice((mute, deaf)))
 
+    def split_cut_off(self) -> Injected:
+        """One host loses all others, until it sends clients away and every producer and group has gone on."""
+        histories = {load.name: load.history for load in self.run.loads}
+        # After an earlier power cut, aiokafka's consumer can still wait for its request timeout of 40 s.
+        excused = stalled_clients(histories, self.keys, RECOVER_S)
+        self.effects["clients that were stalled before a host was cut off"] += len(excused)
+        self.cluster.wait_healthy(MENDED_S)
+        host, injected = self._victim()
+        self.network.cut(between([host.number], self.cluster.nodes))
+        stalled = stalled_clients(histories, self.keys, CUT_OFF_S, excused)
+        self.cluster.note(f"host {host.number} is cut off for {time.monotonic() - injected.began:.1f} s: {stalled=}")
+        self.broken.update(f"no progress of {client} while a host is cut off" for client in stalled)
+        self.effects["clients that went on while a host was cut off"] += 2 * len(histories) - len(excused | stalled)
+        until(lambda: not self._is_listed_by_itself(host.number), CUT_OFF_S, "clients get no old metadata")
+        self.network.heal()
+        return injected
+
     def split_flapping(self) -> Injected:
         order, began = self._shuffled(), time.monotonic()
         for _ in range(3):
@@ -428,6 +448,7 @@ CARDS = {
     **dict.fromkeys(("voter_hangs", "voter_disk_hangs"), 9),
     **dict.fromkeys(("broker_hangs", "broker_disk_hangs", "process_hangs"), 4),
     **dict.fromkeys(("split_halves", "split_bridge", "split_ring", "split_one_way", "split_flapping"), 6),
+    "split_cut_off": 6,
     "clock_jump": 8,
     "damage": 4,
     **dict.fromkeys(("unplug", "packet_delay", "packet_loss", "clock_drift", "slow_processor", "no_files"), 2),

@@ -4,11 +4,36 @@ from __future__ import annotations
 
 import os
 import sys
+import time
+from pathlib import Path
 
 import pytest
 
 from tests.harness.chaos import Outcome
+from tests.harness.loads.common import History
 from tests.hosts import chaos, plants, results
+from tests.hosts.progress import Progress, stalled_clients
+
+
+def test_only_new_records_of_every_partition_count_as_progress(tmp_path: Path) -> None:
+    path, keys = tmp_path / "history", ["t-0", "t-1"]
+    history, before = History(path, 0), time.monotonic()
+    progress = Progress(path, keys)
+
+    def stalled_after(operation: str, outcome: str, value: object, began: float = 0.0) -> list[str]:
+        history.write(operation, outcome, 1, began or time.monotonic(), value)
+        return progress.stalled()
+
+    assert stalled_after("send", "ok", [["send", "t-0", [5, 1]]]) == ["producer", "group"]
+    assert stalled_after("send", "ok", [["send", "t-1", [6, 2]]], before) == ["producer", "group"]
+    assert stalled_after("send", "info", [["send", "t-1", [None, 3]]]) == ["producer", "group"]
+    assert stalled_after("send", "ok", [["send", "t-1", [7, 4]]]) == ["group"]
+    assert stalled_after("commit", "ok", {"t-0": 6, "t-1": 7}) == ["group"]
+    assert stalled_after("commit", "info", {"t-1": 8}) == ["group"]
+    assert stalled_after("commit", "ok", {"t-1": 8}) == []
+    history.close()
+    assert stalled_clients({"load": path}, keys, 0.0) == {"load's producer", "load's group"}
+    assert stalled_clients({"load": path}, keys, 0.0, {"load's group"}) == {"load's producer"}
 
 
 @pytest.mark.parametrize("name", plants.PLANTS)

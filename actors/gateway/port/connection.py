@@ -409,6 +409,9 @@ class Connection(Responder):
         except WireError as error:
             self._refuse_request(header, error)
             return
+        if self.cluster.cut_off_from and not _is_served_while_cut_off(header, request):
+            self.close("the node is cut off")
+            return
         if isinstance(handler, Direct) and request is not None:
             if self._throttle is not None:
                 self._throttle.started(header, request, exchange.size)
@@ -544,6 +547,15 @@ def _small_request(exchange: Exchange, handler: AsyncHandler | Direct) -> Any:
             frame.drop_bytes()
             return request
     return decode_small_request(header, frame.view[PREFIX:], SMALL)
+
+
+def _is_served_while_cut_off(header: RequestHeader, request: Any) -> bool:
+    """Only what a client needs to find the other brokers, and a command to find the admin HTTP."""
+    name = APIS[header.api_key].name
+    if name == "Metadata":
+        # In version 0, an empty list asks for all topics.
+        return request is not None and header.api_version > 0 and request.topics is not None and not request.topics
+    return name in ("ApiVersions", "SaslHandshake", "SaslAuthenticate", "DescribeConfigs")
 
 
 def _known(header: RequestHeader) -> bool:

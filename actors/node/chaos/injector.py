@@ -16,6 +16,7 @@ from logeion.console.steering import HOST_VERBS, LASTING, Fault, Target
 
 from ... import messages as m
 from ...lanes.lane import LaneError
+from ...lanes.network_faults import cuts_hosts
 from ...runtime import node_faults, signals
 from ...runtime.debug_requests import crash
 from ...runtime.shell import Shell
@@ -93,6 +94,10 @@ class Injector:
         return any(
             target.actor in names for fault in self.active.values() if not fault.chaos for target in self._here(fault)
         )
+
+    def cuts_link_to(self, node: int) -> bool:
+        """Whether a fault cuts the network between this host and that node's."""
+        return cuts_hosts(self._lasting, self._node, node)
 
     def greeted(self, process: str) -> None:
         """A process has connected."""

@@ -235,6 +235,7 @@ class ToGateways(Effect, frozen=True, kw_only=True):
         | m.IndexStopped
         | m.QueueRefused
         | m.DiskHangs
+        | m.CutOffJudged
     )
     actor: str | None = None
 

@@ -23,6 +23,7 @@ class NoPort:
 
     def __init__(self, address: str) -> None:
         self.addresses = [address]
+        self.connections = ()
 
     def when_asked(self, loop: object, serve: object) -> None:
         """Never."""

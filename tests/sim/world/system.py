@@ -143,6 +143,10 @@ class SimSystem(System):
         engine.after(network.delay() * 2, look)
         return await answered
 
+    async def reaches_host(self, host: str, port: int) -> bool:
+        world = self.process.world
+        return world.network.connects(self.process.host, world.host_at(host).number)
+
     async def _reach(
         self,
         find: Callable[[], Process | None],
