@@ -9,7 +9,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import CancelledError
-from functools import partial
+from contextvars import Context, copy_context
 from typing import Any, ClassVar, NoReturn, TypeVar, Unpack, overload
 
 import msgspec
@@ -23,7 +23,7 @@ from ..errors import BufferFullError, ClosedError, TransactionStateError
 from ..forks import closed_here, of_the_parent, watch
 from ..net.cluster import Cluster
 from ..producer.batches import Failure, OutgoingBatch
-from ..producer.deliveries import Delivery, RecordMetadata, end_span
+from ..producer.deliveries import RecordMetadata, end_span, metadata_of
 from ..producer.producer import Headers, unsent
 from ..producer.producer import Producer as Core
 from ..producer.record_bytes import GivenHeaders, checked_headers, checked_partition, checked_timestamp, size_bound
@@ -40,6 +40,9 @@ V = TypeVar("V")
 STAGE_BYTES = 1024 * 1024
 STAGE_S = 0.001
 
+# Called on the loop when a record is done, with its batch; with None if it was refused.
+_Notify = Callable[[OutgoingBatch | None], object]
+
 
 class _NoCondition:
     """What ``concurrent.futures.wait`` and ``as_completed`` use first of a future."""
@@ -52,7 +55,8 @@ class SendFuture(msgspec.Struct, eq=False):
     """The result of sending one record.
 
     An error that the program does not get by ``result``, ``exception`` or an errback is logged. Callbacks run on the
-    client's own thread, so they must not call anything of the client that waits.
+    client's own thread, so they must not call anything of the client that waits. They see the context
+    variables of the call that added them.
     """
 
     _condition: ClassVar[_NoCondition] = _NoCondition()
@@ -63,7 +67,7 @@ class SendFuture(msgspec.Struct, eq=False):
     _timestamp_ms: int = -1
     _index: int = -1
     _failure: Failure | None = None  # of a record that is in no batch
-    _waiting: list[Callable[[], object]] | None = None  # made at the first callback: few records have one
+    _waiting: list[_Notify] | None = None  # until the record is in a batch
 
     def __repr__(self) -> str:
         return object.__repr__(self)
@@ -102,7 +106,7 @@ class SendFuture(msgspec.Struct, eq=False):
         if error is not None:
             raise error
         assert self._batch is not None
-        return Delivery(self._batch, self._index, self._timestamp_ms).result()
+        return metadata_of(self._batch, self._index, self._timestamp_ms)
 
     get = result
 
@@ -112,57 +116,48 @@ class SendFuture(msgspec.Struct, eq=False):
 
     def add_callback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, RecordMetadata)`` once the record is acknowledged, or now if it already is."""
-
-        def notify() -> None:
-            if self.peek() is None:
-                _call_soon(lambda: callback(*args, self.result()))
-
-        return self._watch(callback, notify)
+        return self._add(callback, args, False)
 
     def add_errback(self, callback: Callable[..., object], *args: Any) -> SendFuture:
         """Calls ``callback(*args, error)`` if the record fails, or now if it already has."""
+        return self._add(callback, args, True)
 
-        def notify() -> None:
-            error = self.exception()
-            if error is not None:
-                _call_soon(lambda: callback(*args, error))
-
-        return self._watch(callback, notify)
-
-    def _watch(self, callback: object, notify: Callable[[], object]) -> SendFuture:
+    def _add(self, callback: Any, args: tuple[Any, ...], for_errors: bool) -> SendFuture:
         if not callable(callback):
             checked_argument("callback", callback, Callable)
-        if self._producer.background.elsewhere:
-            raise of_the_parent()
-        self._producer.background.loop.call_soon_threadsafe(self.attach, notify)
+        producer = self._producer
+        producer._added.append(_Callback(self, callback, args, for_errors, copy_context() or None))
+        # A staged record needs no wake-up: the loop attaches new callbacks after it has taken records off the stage.
+        if self._batch is not None or self._failure is not None:
+            if producer.background.elsewhere:
+                raise of_the_parent()
+            producer._wake()
         return self
 
     # On the background loop only
 
-    def attach(self, notify: Callable[[], object]) -> None:
+    def attach(self, notify: _Notify) -> None:
         """Internal: calls ``notify`` once the record is acknowledged or has failed."""
-        if self._batch is not None:
-            batch, index = self._batch.part(self._index)
+        if (batch := self._batch) is not None:
+            index = self._index
+            if batch.parts:
+                batch, index = batch.part(index)
             if batch.done:
-                notify()
+                notify(batch)
             else:
-                batch.when_done(lambda _: notify(), index)
+                batch.callbacks.append((index, notify))
         elif self._failure is not None:
-            notify()
+            notify(None)
         elif self._waiting is None:
             self._waiting = [notify]
         else:
             self._waiting.append(notify)
 
-    def given(self, batch: OutgoingBatch, index: int, timestamp_ms: int) -> None:
-        """Internal: the core producer has put the record into ``batch``, at ``index``."""
-        self._index = index
-        self._timestamp_ms = timestamp_ms
-        self._batch = batch  # set last: other threads read the rest once ``_batch`` is set
-        if self._waiting is not None:
-            waiting, self._waiting = self._waiting, None
-            for notify in waiting:
-                self.attach(notify)
+    def attach_waiting(self) -> None:
+        """Internal: passes on what was attached while the record was staged."""
+        waiting, self._waiting = self._waiting, None
+        for notify in waiting or ():
+            self.attach(notify)
 
     def abandon(self, error: BaseException) -> None:
         """Internal: fails the future in a forked child, without callbacks: the record belongs to the parent process."""
@@ -171,21 +166,34 @@ class SendFuture(msgspec.Struct, eq=False):
     def refused(self, failure: Failure) -> None:
         """Internal: the core producer has not taken the record."""
         self._failure = failure
-        waiting, self._waiting = self._waiting, None
-        for notify in waiting or ():
-            notify()
+        self.attach_waiting()
 
 
-def _call_soon(call: Callable[[], object]) -> None:
-    """Runs a callback on the loop. What the callback raises is logged, so that it cannot stop the sending."""
+class _Callback(msgspec.Struct, eq=False, gc=False):
+    """A function of the program that gets a record's result or error.
 
-    def guarded() -> None:
-        try:
-            call()
-        except (Exception, SystemExit, KeyboardInterrupt):
-            log.exception("a callback for a record raised an exception")
+    Nothing refers to it once its record is done, so the garbage collector need not visit it.
+    """
 
-    asyncio.get_running_loop().call_soon(guarded)
+    future: SendFuture
+    function: Callable[..., object]
+    args: tuple[Any, ...]
+    for_errors: bool
+    context: Context | None  # None: an empty one
+
+    def __call__(self, batch: OutgoingBatch | None) -> None:
+        failed = batch is None or batch.error is not None
+        if failed is self.for_errors:
+            if failed:
+                self.future.exception()  # seen now, because a flush may end before the function runs
+            producer = self.future._producer
+            if not producer._due:
+                producer.background.loop.call_soon(producer._call_due)
+            producer._due.append(self)
+
+
+def _span_ender(span: telemetry.Span, future: SendFuture) -> _Notify:
+    return lambda _: end_span(span, future)
 
 
 # future, topic, value, key, headers, partition, timestamp in ms, bytes: a plain tuple, because one is made per record
@@ -257,6 +265,11 @@ class Producer:
         self._staged_bytes = 0
         self._staged = self._given = 0  # records put on and taken off the stage: ``flush`` waits for those before it
         self._scheduled = False
+        self._added: deque[_Callback] = deque()  # for the loop to attach
+        self._awaited: deque[tuple[SendFuture, _Notify]] = deque()  # threads have begun to wait for these
+        self._wake_pending = [False]
+        self._stage_timer: asyncio.TimerHandle | None = None
+        self._due: list[_Callback] = []
         # ``send`` takes the lock itself, not the condition: a condition enters its lock through Python code, which is
         # slow for every record. Reentrant, because a signal handler may send while its own thread holds the lock.
         self._lock = threading.RLock()
@@ -359,10 +372,10 @@ class Producer:
                 name, data, key_data = self._core.encoded(topic, value, key)
         headers = checked_headers(headers) if headers else ()
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
-        future, span = SendFuture(self), None
+        future, span = SendFuture(self, None, stamp), None
         if telemetry.tracer is not None:  # here, because only the caller's thread knows its current span
             span, headers = telemetry.tracer.send(name, headers)
-            future.attach(partial(end_span, span, future))  # the loop does not have the future yet
+            future.attach(_span_ender(span, future))  # the loop does not have the future yet
         try:
             if name not in self._topics:
                 if self._closed:
@@ -391,12 +404,22 @@ class Producer:
                 self._staged += 1
                 if not self._scheduled:
                     self._scheduled = True
-                    self.background.loop.call_soon_threadsafe(self._soon)
+                    self._wake()
         except BaseException as error:
             if span is not None:
                 span.end(error)
             raise
         return future
+
+    def _wake(self) -> None:
+        """Wakes the loop, unless a wake-up is pending.
+
+        Each wake-up has its own flag, which is published last. So a signal cannot leave a flag without a wake-up.
+        """
+        if not self._wake_pending[0]:
+            pending = [True]
+            self.background.loop.call_soon_threadsafe(self._woken, pending)
+            self._wake_pending = pending
 
     def _wait_for_room(self, size: int) -> None:
         self.background.loop.call_soon_threadsafe(self._drain)
@@ -534,18 +557,18 @@ class Producer:
     def await_future(self, future: SendFuture, timeout: float | None) -> None:
         """Internal: waits until the future's record is acknowledged or has failed. Raises TimeoutError."""
         self.background.check_may_wait()
-        known, waiting = threading.Event(), True
+        known, waiting = threading.Lock(), True
+        known.acquire()
 
-        def wake() -> None:
+        def wake(_: object) -> None:
             if waiting and future.peek() is not None:
                 future.exception()  # seen now, because another thread's flush may end before this thread runs
-            known.set()
+            known.release()
 
-        loop = self.background.loop
         try:
-            loop.call_soon_threadsafe(self._drain)
-            loop.call_soon_threadsafe(future.attach, wake)
-            known.wait(timeout)
+            self._awaited.append((future, wake))
+            self._wake()
+            known.acquire(timeout=-1 if timeout is None else max(0.0, timeout))
         finally:
             waiting = False
         if not future.done():
@@ -553,8 +576,45 @@ class Producer:
 
     # On the background loop only
 
-    def _soon(self) -> None:
-        self.background.loop.call_later(STAGE_S, self._drain)
+    def _woken(self, pending: list[bool]) -> None:
+        pending[0] = False
+        if not self._awaited:
+            self._attach_callbacks()
+            if self._stage:
+                self._stage_timer = self.background.loop.call_later(STAGE_S, self._drain)
+            return
+        if self._stage_timer is not None:
+            self._stage_timer.cancel()
+        awaited = [self._awaited.popleft() for _ in range(len(self._awaited))]
+        self._give()  # also if the drainer is about to run: these records need their batches now
+        if self._stage:
+            self._drain()
+        for future, wake in awaited:
+            future.attach(wake)
+            if future._batch is not None and self._core.on_wait is not None:
+                self._core.on_wait(future._batch)
+
+    def _attach_callbacks(self) -> None:
+        added = self._added
+        for _ in range(len(added)):
+            callback = added.popleft()
+            callback.future.attach(callback)
+
+    def _call_due(self) -> None:
+        due, self._due = self._due, []
+        for callback in due:
+            future, context = callback.future, callback.context or Context()
+            try:
+                if callback.for_errors or future._batch is None:
+                    outcome: object = future.peek()
+                else:
+                    outcome = metadata_of(future._batch, future._index, future._timestamp_ms)
+                if callback.args:
+                    context.run(callback.function, *callback.args, outcome)
+                else:
+                    context.run(callback.function, outcome)
+            except BaseException:  # it must not cost other records their callbacks
+                log.exception("a callback for a record raised an exception")
 
     def _drain(self) -> None:
         if self._drainer is None:
@@ -569,8 +629,10 @@ class Producer:
         while stage:
             future, topic, value, key, headers, partition, stamp, size = stage[0]
             try:
-                batch, index = place(topic, value, key, headers, partition, stamp)
-                future.given(batch, index, stamp)
+                batch, future._index = place(topic, value, key, headers, partition, stamp)
+                future._batch = batch  # set last: other threads read the index once the batch is set
+                if future._waiting is not None:
+                    future.attach_waiting()
             except BufferFullError:
                 fits = False
                 break
@@ -586,6 +648,7 @@ class Producer:
             stage.popleft()
             self._given += 1
             freed += size
+        self._attach_callbacks()
         with self._lock:
             self._staged_bytes -= freed
             self._scheduled = bool(stage)
@@ -643,6 +706,7 @@ class Producer:
         while self._stage:
             future, topic, *_ = self._stage.popleft()
             future.refused(self._core.failures.add(topic, error, 1))
+        self._attach_callbacks()
 
 
 async def _start(cluster: Cluster, settings: dict[str, Any]) -> Core:

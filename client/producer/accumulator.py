@@ -22,6 +22,7 @@ settled once it is acknowledged or has failed. These rules keep the order and lo
 
 from __future__ import annotations
 
+import math
 from collections import deque
 from collections.abc import Callable, Sequence
 
@@ -122,6 +123,8 @@ class Accumulator:
         self._identity = 0  # the number of producer ids so far
         self._spent = False  # a partition can no longer use the latest id
         self._queues: dict[Slot, _Queue] = {}
+        self._active: dict[Slot, _Queue] = {}  # those with batches; the others only keep their sequences
+        self._expiry = math.inf  # no unsettled batch expires before this time
         self._made = 0  # the number of batches so far
 
     def append(
@@ -164,7 +167,9 @@ class Accumulator:
             closed = True
         if batch is None:
             self._made += 1
+            self._active[topic, partition] = queue
             batch = queue.open = OutgoingBatch(topic, partition, clock(), (self._made, 0))
+            self._expiry = min(self._expiry, batch.born + self.delivery_timeout_s)
         batch.entries.append((timestamp_ms, key, value, headers))
         batch.size += size
         self.used += size
@@ -177,7 +182,7 @@ class Accumulator:
         A batch that could not be sent yet stays open, so that batches get larger when the broker is slow.
         """
         closed = []
-        for slot, queue in self._queues.items():
+        for slot, queue in self._active.items():
             batch = queue.open
             if batch is None or self._blocked(queue):
                 continue
@@ -193,7 +198,7 @@ class Accumulator:
 
     def ready(self, now: float) -> list[Slot]:
         """The partitions that may send a batch now."""
-        return [slot for slot, queue in self._queues.items() if self._next(queue, now) is not None]
+        return [slot for slot, queue in self._active.items() if self._next(queue, now) is not None]
 
     def may_go_to(self, slot: Slot, node: int) -> bool:
         """Whether the partition's next batch may go to this broker: no batch is in flight to another broker.
@@ -204,17 +209,13 @@ class Accumulator:
         return not queue.flying or queue.node == node
 
     def next_wake(self, now: float) -> float | None:
-        """When a batch next becomes ready or expires merely because time passes; None: never."""
-        times = []
-        for queue in self._queues.values():
+        """When a batch next becomes ready or may expire merely because time passes; None: never."""
+        times = [self._expiry] if self.records else []
+        for queue in self._active.values():
             if queue.open is not None and not self._blocked(queue):
                 times.append(queue.open.born + self.linger_s)
-            if not queue.flying:
-                times += [batch.retry_at for batch in queue.again[:1] if batch.retry_at > now]
-            times += [batch.born + self.delivery_timeout_s for batch in queue.flying if not batch.done]
-            oldest = queue.again[0] if queue.again else queue.waiting[0] if queue.waiting else queue.open
-            if oldest is not None:
-                times.append(oldest.born + self.delivery_timeout_s)
+            if queue.again and not queue.flying and queue.again[0].retry_at > now:
+                times.append(queue.again[0].retry_at)
         return min(times) if times else None
 
     def _next(self, queue: _Queue, now: float) -> OutgoingBatch | None:
@@ -362,13 +363,16 @@ class Accumulator:
         A batch in flight still counts towards the buffer and the sequences until it is answered. ``why`` returns the
         error that has kept a partition's batches from being sent.
         """
+        if now < self._expiry:
+            return []
+        self._expiry = math.inf
         expired: list[tuple[_Queue, OutgoingBatch]] = []
-        for queue in self._queues.values():
-            heads = [*queue.flying, *queue.again, queue.waiting[0] if queue.waiting else queue.open]
-            if any(head is not None and now - head.born >= self.delivery_timeout_s for head in heads):
-                expired += [
-                    (queue, batch) for batch in queue.unsettled() if now - batch.born >= self.delivery_timeout_s
-                ]
+        for queue in self._active.values():
+            for batch in queue.unsettled():
+                if (deadline := batch.born + self.delivery_timeout_s) <= now:
+                    expired.append((queue, batch))
+                else:
+                    self._expiry = min(self._expiry, deadline)
         for queue, batch in expired:
             trouble = why((batch.topic, batch.partition)) or batch.trouble
             if batch.in_flight:
@@ -381,7 +385,7 @@ class Accumulator:
 
     def fail_all(self, error: LogeionError) -> None:
         """Fails all batches that are not in flight. Those in flight wait for their answers."""
-        left = [(queue, batch) for queue in self._queues.values() for batch in queue.unsettled() if not batch.in_flight]
+        left = [(queue, batch) for queue in self._active.values() for batch in queue.unsettled() if not batch.in_flight]
         for queue, batch in left:
             queue.remove(batch)
         for queue, batch in left:
@@ -392,11 +396,12 @@ class Accumulator:
         for batch in self.unsettled():
             batch.error, batch.done = error, True
         self._queues.clear()
+        self._active.clear()
         self.used = self.records = 0
 
     def unsettled(self) -> list[OutgoingBatch]:
         """All batches that are neither acknowledged nor failed."""
-        return [batch for queue in self._queues.values() for batch in queue.unsettled()]
+        return [batch for queue in self._active.values() for batch in queue.unsettled()]
 
     @property
     def needs_producer_id(self) -> bool:
@@ -413,7 +418,7 @@ class Accumulator:
     @property
     def empty(self) -> bool:
         """Whether no batch waits or is in flight."""
-        return all(queue.empty for queue in self._queues.values())
+        return not self._active
 
     def _begin_epoch(self, queue: _Queue) -> None:
         """Changes the partition's producer id or epoch if necessary. Only while none of its batches has a sequence."""
@@ -482,6 +487,8 @@ class Accumulator:
             queue.numbered -= 1
         self.used -= batch.size - BATCH_OVERHEAD
         batch.encoded = None
+        if queue.empty:
+            self._active.pop((batch.topic, batch.partition), None)
         if not batch.done:
             self._complete(batch)
 

@@ -11,7 +11,7 @@ from logeion.wire.errors import LogeionError
 
 from ..arguments import checked_argument
 from ..telemetry import SENT, Span, error_type
-from .batches import OutgoingBatch
+from .batches import Done, OutgoingBatch
 from .failures import Failures
 
 log: logging.Logger = logging.getLogger("logeion.client")
@@ -30,19 +30,29 @@ class RecordMetadata(NamedTuple):
     """The record's timestamp; the broker's time if the topic uses LogAppendTime."""
 
 
+def metadata_of(batch: OutgoingBatch, index: int, timestamp_ms: int) -> RecordMetadata:
+    """The place of an acknowledged record."""
+    if batch.parts:
+        batch, index = batch.part(index)
+    offset = batch.base_offset + index if batch.base_offset >= 0 else -1
+    stamp = batch.log_append_time_ms if batch.log_append_time_ms >= 0 else timestamp_ms
+    return tuple.__new__(RecordMetadata, (batch.topic, batch.partition, offset, stamp))  # without a call in Python
+
+
 class Delivery:
     """The result of sending one record. Await it for the RecordMetadata; it raises the record's error.
 
     An error that the program does not get by ``await``, ``result`` or ``exception`` is logged.
     """
 
-    __slots__ = ("_batch", "_index", "_timestamp_ms")
+    __slots__ = ("_batch", "_index", "_on_wait", "_timestamp_ms")
 
-    def __init__(self, batch: OutgoingBatch, index: int, timestamp_ms: int) -> None:
+    def __init__(self, batch: OutgoingBatch, index: int, timestamp_ms: int, on_wait: Done | None = None) -> None:
         """Internal: ``Producer.send_nowait`` makes it."""
         self._batch = batch
         self._index = index
         self._timestamp_ms = timestamp_ms
+        self._on_wait = on_wait
 
     def done(self) -> bool:
         """Whether the record is acknowledged or has failed."""
@@ -64,9 +74,7 @@ class Delivery:
         if batch.error is not None:
             batch.look(index)
             raise batch.error
-        offset = batch.base_offset + index if batch.base_offset >= 0 else -1
-        stamp = batch.log_append_time_ms if batch.log_append_time_ms >= 0 else self._timestamp_ms
-        return RecordMetadata(batch.topic, batch.partition, offset, stamp)
+        return metadata_of(batch, index, self._timestamp_ms)
 
     def add_done_callback(self, callback: Callable[[Delivery], object]) -> None:
         """Calls ``callback(delivery)`` once the record is done, or now if it already is.
@@ -101,6 +109,8 @@ class Delivery:
                     arrived.set_result(None)
 
             batch.when_done(wake, index)
+            if self._on_wait is not None:
+                self._on_wait(batch)
             yield from arrived.__await__()
         return self.result()
 

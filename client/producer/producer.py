@@ -22,6 +22,7 @@ from ..partitioner import Partitioner
 from ..registry.registered import Registered, UnregisteredError
 from ..topics import Topic, TopicName
 from .accumulator import Accumulator, OutgoingBatch
+from .batches import Done
 from .deliveries import Delivery as Delivery
 from .deliveries import RecordMetadata as RecordMetadata
 from .deliveries import as_bytes, note_done, traced
@@ -41,6 +42,7 @@ K = TypeVar("K")
 V = TypeVar("V")
 
 ACKS: dict[str | int, int] = {"all": -1, -1: -1, 1: 1, 0: 0}
+LINGER_MS = 5
 
 
 class Producer:
@@ -60,7 +62,7 @@ class Producer:
         *,
         acks: str | int = "all",
         enable_idempotence: bool | None = None,
-        linger_ms: float = 5,
+        linger_ms: float | None = None,
         batch_size: float = 1_000_000,
         max_request_size: float = 4 * 1024 * 1024,
         buffer_memory: float = 32 * 1024 * 1024,
@@ -76,7 +78,10 @@ class Producer:
         max_transaction_version: int = 2,
         raise_on_failure: bool = False,
     ) -> None:
-        """Sizes are in bytes, times in milliseconds. Raises ConfigError."""
+        """Sizes are in bytes, times in milliseconds. Raises ConfigError.
+
+        Without ``linger_ms`` a batch lingers for 5 ms, or less if a caller waits for one of its records.
+        """
         if acks not in ACKS:
             raise ConfigError(f"acks={acks!r}: must be 'all', 1 or 0")
         self._acks = ACKS[acks]
@@ -98,7 +103,7 @@ class Producer:
         self._current = self._sticky.current
         buffer: dict[str, Any] = {
             "batch_bytes": batch_size,
-            "linger_s": linger_ms / 1000,
+            "linger_s": (LINGER_MS if linger_ms is None else linger_ms) / 1000,
             "buffer_bytes": buffer_memory,
             "delivery_timeout_s": delivery_timeout_ms / 1000,
             "codec": codec,
@@ -134,6 +139,8 @@ class Producer:
         # For a program that ends without closing the producer, and without cancelling the tasks of its loop.
         self._last_log = weakref.finalize(self, self.failures.log_now)
         self._append = self._accumulator.append
+        self.on_wait: Done | None = self._sender.end_linger if linger_ms is None else None
+        """Internal: to be called with the batch that a caller begins to wait for."""
         self._lines: Lines = {}
         self._closed = False
 
@@ -269,7 +276,7 @@ class Producer:
             if span is not None:
                 span.end(error)
             raise
-        delivery = Delivery(batch, index, stamp)
+        delivery = Delivery(batch, index, stamp, self.on_wait)
         return await (delivery if span is None else traced(delivery, span))
 
     def encoded(self, topic: Any, value: Any, key: Any) -> tuple[str, bytes | None, bytes | None]:
@@ -334,14 +341,14 @@ class Producer:
         stamp = time.time_ns() // 1_000_000 if timestamp_ms is None else checked_timestamp(timestamp_ms)
         if telemetry.tracer is None or not self._traced:
             batch, index = self.place(topic, value, key, headers, partition, stamp)
-            return Delivery(batch, index, stamp)
+            return Delivery(batch, index, stamp, self.on_wait)
         span, headers = telemetry.tracer.send(topic, headers)
         try:
             batch, index = self.place(topic, value, key, headers, partition, stamp)
         except BaseException as error:
             span.end(error)
             raise
-        return traced(Delivery(batch, index, stamp), span)
+        return traced(Delivery(batch, index, stamp, self.on_wait), span)
 
     def place(
         self,

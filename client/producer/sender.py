@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Coroutine, Hashable, Iterable
+from functools import partial
 from typing import Any, cast
 from weakref import WeakSet
 
@@ -65,9 +66,10 @@ class Sender:
         self._loop = asyncio.get_running_loop()
         self._room: list[asyncio.Future[None]] = []
         self._flushing = 0
+        self._awaited = False  # a caller waits for a batch that is not sent yet
         self._unanswered: WeakSet[Connection] = WeakSet()  # with acks=0: connections that may have unsent bytes
         self._task: asyncio.Task[None] | None = None
-        self._requests: set[asyncio.Task[None]] = set()
+        self._requests: set[asyncio.Future[Any]] = set()
         self._busy: dict[int, int] = {}
         self._connecting: set[int] = set()
         self._trouble: dict[int, LogeionError] = {}
@@ -112,6 +114,15 @@ class Sender:
         self._room.append(waiter)
         self.wake.set()
         await waiter
+
+    def end_linger(self, batch: OutgoingBatch) -> None:
+        """For a caller that waits for ``batch``: sends the open batches as soon as no request is in flight.
+
+        So a single caller never waits for the linger. Of many callers, those that come during a request share the next.
+        """
+        if not batch.tries and not self._awaited:
+            self._awaited = True
+            self.wake.set()
 
     async def flush(self) -> None:
         """Sends all records now, and waits until those present at the call are acknowledged or have failed."""
@@ -211,7 +222,10 @@ class Sender:
         while True:
             now = clock.now()
             # No batch lingers while a caller waits for room or for a flush.
-            for slot in accumulator.close_batches(now, flush=bool(self._room or self._flushing)):
+            flush = bool(self._room or self._flushing)
+            if self._awaited and not any(self._busy.values()):
+                flush, self._awaited = True, False
+            for slot in accumulator.close_batches(now, flush=flush):
                 self._placement.batch_closed(slot)
             if accumulator.expire(now, self._why):
                 self._release()
@@ -219,13 +233,21 @@ class Sender:
             self._placement.recount()
             await self._see_to_metadata(now)
             await self._send_ready()
-            wake_at = accumulator.next_wake(clock.now())
+            await self._wait_for_work()
+
+    async def _wait_for_work(self) -> None:
+        if self.wake.is_set():
+            await asyncio.sleep(0)  # callbacks that keep sending must not block the loop
+        else:
+            now = clock.now()
+            wake_at = self._accumulator.next_wake(now)
+            timer = None if wake_at is None else clock.Timer(max(wake_at, now + 0.001), self.wake.set)
             try:
-                async with clock.timeout_at(None if wake_at is None else max(wake_at, clock.now() + 0.001)):
-                    await self.wake.wait()
-            except TimeoutError:
-                pass
-            self.wake.clear()
+                await self.wake.wait()
+            finally:
+                if timer is not None:
+                    timer.cancel()
+        self.wake.clear()
 
     def _see_to_producer(self) -> None:
         """Asks for what the brokers must know of this producer before they accept its batches."""
@@ -297,7 +319,7 @@ class Sender:
         self.wake.set()
 
     async def _send_ready(self) -> None:
-        accumulator = self._accumulator
+        accumulator, first = self._accumulator, True
         while True:
             now = clock.now()
             by_node: dict[int, list[Slot]] = {}
@@ -312,6 +334,8 @@ class Sender:
                     by_node.setdefault(node, []).append(slot)
             sent = False
             for node, slots in by_node.items():
+                if not first:
+                    await asyncio.sleep(0)  # encoding takes time, so other tasks run between two requests
                 connection = self._cluster.open_connection(node)
                 if connection is None:
                     self._connect(node)
@@ -322,7 +346,7 @@ class Sender:
                     connection.when_writable(self.wake.set)
                     continue
                 sent |= self._send_to(connection, node, slots)
-                await asyncio.sleep(0)
+                first = False
             if not sent:
                 return
 
@@ -392,8 +416,7 @@ class Sender:
                 self._settle_failure(batch, error)
             self._release()
             return True
-        self._busy[node] = self._busy.get(node, 0) + 1
-        self._beside(self._answered(node, batches, cast("asyncio.Future[Any]", answer)))
+        self._settle_after(answer, node, batches)
         return True
 
     def _produce(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
@@ -410,10 +433,27 @@ class Sender:
             topic_data=[TopicProduceData(name=name, partition_data=data) for name, data in topics.items()],
         )
 
-    async def _answered(self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[Any]) -> None:
+    def _settle_after(self, answer: asyncio.Future[Any], node: int, batches: list[OutgoingBatch]) -> None:
+        """Counts a request as in flight until ``answer`` is done. A task would cost two more turns of the loop."""
+        self._busy[node] = self._busy.get(node, 0) + 1
+        self._requests.add(answer)
+        answer.add_done_callback(partial(self._answered, node, batches))
+        if self.ended:
+            answer.cancel()
+
+    def _answered(self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[Any]) -> None:
+        self._requests.discard(answer)
         try:
-            if large := self._settle_answer(batches, cast(ProduceResponse, await answer)):
-                await self._settle_large(large)
+            self._settle(node, batches, answer)
+        except BaseException as cause:
+            self._stop(cause)
+            raise
+
+    def _settle(self, node: int, batches: list[OutgoingBatch], answer: asyncio.Future[ProduceResponse | None]) -> None:
+        try:
+            response = answer.result()  # None from ``_settle_large``
+            if response is not None and (large := self._settle_answer(batches, response)):
+                self._settle_after(self._loop.create_task(self._settle_large(large)), node, large)
         except LogeionError as error:
             for batch in batches:
                 self._settle_failure(batch, error)
@@ -424,7 +464,6 @@ class Sender:
             for batch in left:
                 self._dropped_topics.add(batch.topic)
                 self._settle_failure(batch, closed)
-            raise
         except Exception as cause:
             defect = _unexpected(f"the answer of broker {node}", cause)
             for batch in batches:
@@ -433,7 +472,8 @@ class Sender:
         finally:
             self._busy[node] -= 1
             self._release()
-            self.wake.set()
+            if self._refresh_wanted or self._awaited or not self._accumulator.empty:
+                self.wake.set()
 
     def _settle_answer(self, batches: list[OutgoingBatch], response: ProduceResponse) -> list[OutgoingBatch]:
         """Settles batches by the answer. Returns those that are too large, whose topics' limits must be looked up."""

@@ -40,7 +40,7 @@ class TransactionAccumulator(Accumulator):
         if self.state.version > 1:
             return []
         added = self.state.added
-        return [slot for slot, queue in self._queues.items() if (queue.open or queue.waiting) and slot not in added]
+        return [slot for slot, queue in self._active.items() if (queue.open or queue.waiting) and slot not in added]
 
     def take(self, slot: Slot, now: float, node: int = -1) -> OutgoingBatch | None:
         """The partition's next batch, marked as transactional."""

@@ -389,7 +389,7 @@ def test_whatever_the_network_loses_each_record_is_there_once_and_in_order(fates
                     answer = MessageTooLargeError("large")
                 case "d":
                     answer = broker.append(data)
-                    batch.born = -100.0
+                    batch.born = acc._expiry = -100.0
                     assert batch in acc.expire(0.0)
                 case "e":
                     answer = broker.append(data) if broker.has(data) else OutOfOrderSequenceNumberError("forgotten")

@@ -35,6 +35,7 @@ KNOWN = {
     "transaction_timeout_ms",
     "raise_on_failure",  # not one of kafka-python's
 }
+_PAYLOAD = (bytes, bytearray, memoryview, type(None))
 
 
 class FutureRecordMetadata:
@@ -154,12 +155,15 @@ class KafkaProducer:
         data = value if self._value is None else self._value(topic, pairs, value)
         key_data = key if self._key is None else self._key(topic, pairs, key)
         for what, payload in (("value", data), ("key", key_data)):
-            if not isinstance(payload, bytes | bytearray | memoryview | None):
+            if not isinstance(payload, _PAYLOAD):
                 raise TypeError(f"Unsupported type for serialized {what}: {type(payload)}")
-        with translated():
+        try:
             future = self._producer.send(
                 topic, data, key_data, headers=pairs, partition=partition, timestamp_ms=timestamp_ms
             )
+        except Exception:
+            with translated():  # only now: entering it costs as much as the send
+                raise
         return FutureRecordMetadata(future, (size(key_data), size(data), headers_size(pairs)))
 
     def flush(self, timeout: float | None = None) -> None:

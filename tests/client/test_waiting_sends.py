@@ -1,0 +1,102 @@
+"""When a producer sends a record that a caller waits for, and how it runs callbacks."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from typing import Any
+
+import pytest
+
+from logeion.client.blocking import producer as blocking
+from logeion.client.errors import BufferFullError
+from logeion.client.producer import producer as core
+from tests.client.test_producer import FakeBroker, run, until
+
+HOUR_MS = 3_600_000
+
+
+@pytest.fixture(autouse=True)
+def long_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(core, "LINGER_MS", HOUR_MS)
+    monkeypatch.setattr(blocking, "STAGE_S", HOUR_MS / 1000)
+
+
+def test_waiting_threads_end_the_default_linger() -> None:
+    broker = FakeBroker(4)
+    values = [b"%03d" % number for number in range(200)]
+    with broker.synchronous() as producer, ThreadPoolExecutor(8) as pool:
+        list(pool.map(lambda value: producer.send("t", value, value).result(20), values))
+        assert sorted(broker.values()) == values
+
+
+def test_a_linger_that_the_program_has_set_holds_for_a_waiting_caller() -> None:
+    broker = FakeBroker()
+    with broker.synchronous(linger_ms=HOUR_MS) as producer:
+        with pytest.raises(TimeoutError):
+            producer.send("t", b"").result(0.05)
+        assert not broker.batches
+
+
+def test_callers_that_begin_to_wait_during_a_request_share_the_next() -> None:
+    broker = FakeBroker()
+
+    async def work() -> None:
+        async with broker.started() as producer:
+            await producer.prepare("t")
+            producer.send_nowait("t", b"nobody waits")
+            await asyncio.sleep(0.02)  # nothing may happen
+            broker.hold = True
+            sends = []
+            for _ in range(10):
+                sends.append(asyncio.create_task(producer.send("t", b"")))
+                await until(lambda: broker.held and producer.unacknowledged == len(sends) + 1)
+            broker.answer()
+            await asyncio.wait_for(asyncio.gather(*sends), 5)
+            assert [len(records) for _, records in broker.batches] == [2, 9]
+
+    run(work)
+
+
+def test_callbacks_run_in_order_before_flush_returns_and_share_a_wake_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    request: contextvars.ContextVar[int] = contextvars.ContextVar("request")
+    seen: list[Any] = []
+    wake_ups = []
+
+    def note(number: int, place: core.RecordMetadata) -> None:
+        seen.append((number, request.get(), place.offset))
+        if number == 3:
+            raise asyncio.CancelledError
+
+    def counted(wake: Any) -> None:
+        wake_ups.append(wake())
+
+    with FakeBroker().synchronous() as producer:
+        monkeypatch.setattr(producer, "_wake", partial(counted, producer._wake))
+        for number in range(100):
+            token = request.set(number)
+            producer.send("t", b"").add_errback(seen.append).add_callback(note, number)
+            request.reset(token)
+        producer.flush()
+        assert seen == [(number, number, number + 1) for number in range(100)]
+        assert len(wake_ups) == 1
+
+
+def test_a_full_buffer_delays_no_late_callback_and_a_close_runs_each_errback() -> None:
+    broker, called = FakeBroker(), threading.Event()
+    errors: list[BaseException] = []
+    futures = []
+    with broker.synchronous(buffer_memory=10_000, max_block_ms=50) as producer:
+        first = producer.send("t", b"")
+        first.result(20)
+        broker.hold = True
+        with pytest.raises(BufferFullError):
+            while True:
+                futures.append(producer.send("t", bytes(1000)).add_errback(errors.append))
+        first.add_callback(lambda _: called.set())
+        in_time = called.wait(20)
+        producer.close(0)
+    assert in_time and len(errors) == len(futures)
