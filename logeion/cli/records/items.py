@@ -90,13 +90,13 @@ class Items:
         """
         self._read(data)
         left, form = self._left, self._form
-        headers = list(form.headers) or ()
+        key, headers, partition = form.key, list(form.headers) or (), form.partition
         read = None if form.plain else self._json if form.json else self._text
         while left:
             self._number += 1
             line = left.pop()
             if read is None:
-                yield Item(line, form.key, headers, form.partition)
+                yield tuple.__new__(Item, (line, key, headers, partition, None))  # without a call in Python
             elif line and (item := read(line)) is not None:
                 yield item._replace(headers=[*item.headers, *headers]) if headers else item
         if not data:
@@ -161,7 +161,7 @@ class Items:
                 return None
             separator = self._form.separator.decode(errors="backslashreplace")
             raise BadLineError(f"{self.where} has no {separator!r}", "correct the line, or leave out -K")
-        return Item(value, key, (), self._form.partition)
+        return tuple.__new__(Item, (value, key, (), self._form.partition, None))
 
     def _json(self, line: bytes) -> Item | None:
         if not line.strip():
