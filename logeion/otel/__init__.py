@@ -9,6 +9,8 @@ without a copy has no trace context, but a redrive sends the original record, wh
 Traces cross to and from OpenTelemetry's instrumentation of confluent-kafka. Its consumer begins a new trace, with a
 link to the record's ``send``.
 
+With the SDK's parent-based samplers, a span whose parent is not sampled passes its parent's ids on.
+
 A counter keeps 10,000 sets of labels. It counts further ones without their group and topic.
 
 In a processor, the handlers of a record run in its ``process`` span, also after a repartition. Each ``task.send`` makes

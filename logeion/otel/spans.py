@@ -6,8 +6,11 @@ Samplers, span processors and propagators are the program's code. What they rais
 from __future__ import annotations
 
 import logging
+import os
 import time
 from collections.abc import Sequence
+from functools import lru_cache
+from typing import Any
 
 from opentelemetry import context, metrics, trace
 from opentelemetry.context import Context
@@ -34,6 +37,8 @@ class Tracer:
     def __init__(self, tracer: trace.Tracer, meter: metrics.Meter) -> None:
         self._tracer = tracer
         self._guard = _Guard()
+        self._sampler: tuple[object, bool] = None, False  # the last one seen, and whether it follows parents
+        self._times_all = os.environ.get("LOGEION_OTEL_DURATIONS") != "sampled"
         self._sending = _histogram(meter, "messaging.client.operation.duration", "Time to send a record.")
         self._processing = _histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
 
@@ -47,8 +52,10 @@ class Tracer:
                     if _ids(given).is_valid and _ids(given).trace_id != _ids(parent).trace_id:
                         parent = given
                 labels = _labels("send", topic, "")
-                begun = self._tracer.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, labels)
-                span = _Span(begun, parent, self._sending, labels, self._guard)
+                begun = self._unsampled_child(parent) or self._tracer.start_span(
+                    f"send {topic}", parent, trace.SpanKind.PRODUCER, labels.copy()
+                )
+                span = self._span(begun, parent, self._sending, labels)
                 return span, injected(headers, span.context)
         return _NoSpan(), headers
 
@@ -57,12 +64,14 @@ class Tracer:
     ) -> telemetry.Span:
         if is_instrumentation_enabled():
             with self._guard:
+                parent = extracted(headers)
+                if (begun := self._unsampled_child(parent)) is not None:
+                    return self._span(begun, parent, self._processing, _labels("process", topic, group))
                 details: Attributes = {PARTITION: str(partition)}
                 if offset >= 0:  # a processor's timer has none
                     details[OFFSET] = offset
                 if attempt:
                     details["logeion.attempt"] = attempt
-                parent = extracted(headers)
                 return self._process(group, topic, parent, [parent], details)
         return _NoSpan()
 
@@ -77,10 +86,34 @@ class Tracer:
 
     def _process(self, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes) -> _Span:
         labels = _labels("process", topic, group)
-        links = [trace.Link(ids) for ids in map(_ids, origins) if ids.is_valid]
+        links = [trace.Link(ids) for ids in map(_ids, filter(None, origins)) if ids.is_valid]
         name = f"process {topic}".rstrip()
         begun = self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, labels | details, links)
-        return _Span(begun, parent, self._processing, labels, self._guard)
+        return self._span(begun, parent, self._processing, labels)
+
+    def _span(self, begun: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes) -> _Span:
+        return _Span(begun, parent, durations, labels, self._guard, timed=self._times_all or begun.is_recording())
+
+    def _unsampled_child(self, parent: Context) -> trace.Span | None:
+        """A span with its parent's ids, if the sampler is sure to drop it. None: the SDK must decide."""
+        if not parent or (ids := _ids(parent)).trace_flags.sampled or not ids.is_valid:
+            return None
+        # A proxy stands for the tracer of a global provider that was set after ``instrument``.
+        owner = trace.get_tracer_provider() if type(self._tracer) is trace.ProxyTracer else self._tracer
+        sampler = getattr(owner, "sampler", None)
+        if sampler is not self._sampler[0]:
+            self._sampler = sampler, _follows_parents(sampler)
+        return trace.NonRecordingSpan(ids) if self._sampler[1] else None
+
+
+def _follows_parents(sampler: Any) -> bool:
+    """Whether this is a sampler of the SDK itself that drops each span whose parent is not sampled."""
+    return type(sampler).__module__ == "opentelemetry.sdk.trace.sampling" and bool(
+        sampler.get_description().endswith(
+            "remoteParentNotSampled:AlwaysOffSampler,localParentSampled:AlwaysOnSampler,"
+            "localParentNotSampled:AlwaysOffSampler}"
+        )
+    )
 
 
 class _Scope(Context):
@@ -92,11 +125,18 @@ class _Scope(Context):
 
 class _Span:
     def __init__(
-        self, span: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes, guard: _Guard
+        self,
+        span: trace.Span,
+        parent: Context,
+        durations: metrics.Histogram,
+        labels: Attributes,
+        guard: _Guard,
+        *,
+        timed: bool,
     ) -> None:
         self._span, self._durations, self._labels, self._guard = span, durations, labels, guard
         self.context = _Scope(trace.set_span_in_context(span, parent))
-        self._began: float | None = time.perf_counter()
+        self._began: float | None = time.perf_counter() if timed else None  # None: nothing is left to record
 
     def enter(self) -> None:
         if self.context.outer is None:
@@ -104,6 +144,8 @@ class _Span:
             context.attach(self.context)
 
     def stored(self, partition: int, offset: int) -> None:
+        if type(self._span) is trace.NonRecordingSpan:
+            return
         with self._guard:
             self._span.set_attribute(PARTITION, str(partition))
             if offset >= 0:
@@ -165,6 +207,7 @@ def _histogram(meter: metrics.Meter, name: str, description: str) -> metrics.His
         return meter.create_histogram(name, "s", description)
 
 
+@lru_cache(maxsize=1024)
 def _labels(operation: str, topic: str, group: str) -> Attributes:
     labels: Attributes = {**SYSTEM, "messaging.operation.name": operation, "messaging.operation.type": operation}
     if topic:

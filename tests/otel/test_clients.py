@@ -14,6 +14,7 @@ import pytest
 from opentelemetry import propagate, trace
 from opentelemetry.instrumentation.confluent_kafka import ConfluentKafkaInstrumentor
 from opentelemetry.instrumentation.utils import suppress_instrumentation
+from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.sdk.trace import SpanProcessor
 
 import logeion
@@ -262,7 +263,9 @@ def test_a_failure_of_opentelemetry_stops_no_record(
     client: Client, watch: Watch, step: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
     watch.traces.add_span_processor(processor := SpanProcessor())
-    broken = processor if step.startswith("on_") else propagate.get_global_textmap()
+    propagator = CompositePropagator([])  # the program's own: a lone traceparent does not need the default ones
+    monkeypatch.setattr(propagate, "get_global_textmap", lambda: propagator)
+    broken = processor if step.startswith("on_") else propagator
     monkeypatch.setattr(broken, step, lambda *_, **__: 1 / 0)
     name = jobs(client, [b"a", b"b"])
     assert [record.headers[0] for record in records(client, name, 2)] == [("own", b"a"), ("own", b"b")]
