@@ -10,7 +10,7 @@ from setuptools.command.bdist_wheel import bdist_wheel
 sys.path.insert(0, str(Path(__file__).absolute().parent))
 
 from logeion import builds
-from logeion.builds import compiler, tools
+from logeion.builds import compiler, support, tools
 
 
 class Wheel(bdist_wheel):
@@ -39,7 +39,7 @@ beside = [f"logeion.{package}" for name in unlinked for package in find_packages
 
 try:
     compiled = builds.wanted() == "compiled"
-    if compiled and (reason := compiler.obstacle()):
+    if compiled and (reason := support.obstacle()):
         raise builds.BuildError(reason)
     setup(
         packages=[*find_packages(include=["logeion", "logeion.*"]), *beside],

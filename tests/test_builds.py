@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from logeion import builds
-from logeion.builds import cache, compiler, tools
+from logeion.builds import cache, compiler, support, tools
 from logeion.cli.main import cli
 from logeion.cli.node import doctor
 from logeion.launcher import Launcher
@@ -249,14 +249,19 @@ def test_a_struct_in_a_compiled_module_is_refused(tmp_path):
     [
         ("platform.machine", lambda: "riscv64", "on riscv64"),
         ("sysconfig.get_config_var", lambda name: 1, "for this Python"),
+        ("logeion.builds.NEWEST_PYTHON", (3, 10), "for this Python"),
+        ("shutil.which", lambda name: None, "no C compiler"),
+        ("os.environ", {"CC": "'gcc"}, "CC is not a command"),
         ("sysconfig.get_path", lambda name: "/no/such/folder", "headers are missing"),
     ],
 )
-def test_what_a_host_lacks_is_named(monkeypatch, name, value, reason):
+def test_what_a_host_lacks_is_named_and_it_gets_no_advice_to_compile(monkeypatch, name, value, reason):
     monkeypatch.setenv(builds.VARIABLE, "")
     monkeypatch.setenv("CC", "true")
+    monkeypatch.setattr(builds, "NEWEST_PYTHON", sys.version_info[:2])
     monkeypatch.setattr(name, value)
-    assert reason in compiler.obstacle()
+    assert reason in support.obstacle()
+    assert support.advice("plain (nothing has been compiled)") == ""
 
 
 def test_developers_have_the_mypyc_that_builds():
@@ -270,17 +275,15 @@ def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
         mapped = Path(f"/proc/{broker.pids('gateway')[0]}/maps").read_text()
     assert found["node 1", "build"].found == str(build) and f"build: {build}" in broker.log.read_text()
     assert ("/_compiled/logeion." in mapped) == (build.name == "compiled")
-    is_advised = build.name == "plain" and builds.wanted() != "plain" and sys.version_info[:2] <= builds.NEWEST_PYTHON
+    is_advised = build.name == "plain" and builds.wanted() != "plain" and not support.obstacle()
     assert ("`logeion compile`" in found["node 1", "build"].advice) == is_advised
     assert broker.log.read_text().count("`logeion compile`") == is_advised
 
 
 def test_only_a_build_that_is_plain_unasked_gets_advice(monkeypatch):
-    monkeypatch.setattr(builds, "NEWEST_PYTHON", (3, 10))
-    assert builds.advice("plain (nothing has been compiled)") == ""
-    monkeypatch.setattr(builds, "NEWEST_PYTHON", sys.version_info[:2])
-    assert "`logeion compile`" in builds.advice("plain (nothing has been compiled)")
-    assert builds.advice("compiled") == builds.advice(str(builds.available("plain"))) == ""
+    monkeypatch.setattr(support, "obstacle", str)
+    assert "`logeion compile`" in support.advice("plain (nothing has been compiled)")
+    assert support.advice("compiled") == support.advice(str(builds.available("plain"))) == ""
 
 
 def test_an_unknown_build_is_refused(tmp_path, monkeypatch):

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from logeion import builds, host
+from logeion.builds import support
 from logeion.console import probe, tokens
 from logeion.wire.errors import ConfigError
 
@@ -177,7 +178,7 @@ def say_failure(cause: str, hint: str) -> int:
 
 def log_build() -> None:
     build = builds.describe()
-    log.info("build: %s", "; ".join(filter(None, (build, builds.advice(build)))))
+    log.info("build: %s", "; ".join(filter(None, (build, support.advice(build)))))
 
 
 class Command:

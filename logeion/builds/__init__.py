@@ -131,13 +131,6 @@ def describe() -> str:
         return f"none ({error})"
 
 
-def advice(build: str) -> str:
-    """What to do about a build that ``describe`` has named. Empty if it is compiled, or has to be plain."""
-    if build.startswith("plain") and f"{VARIABLE}=plain" not in build and sys.version_info[:2] <= NEWEST_PYTHON:
-        return "to save CPU, run `logeion compile` and restart the node"
-    return ""
-
-
 def plain(asked: str, reason: str) -> Build:
     """Falls back to the plain build. Raises BuildError if the compiled build was asked for."""
     if asked == "compiled":

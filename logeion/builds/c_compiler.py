@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import platform
 import shlex
-import shutil
 import sys
 import sysconfig
 from concurrent.futures import ThreadPoolExecutor
@@ -15,6 +14,7 @@ from logeion import builds
 from logeion.builds import LIBRARY, progress
 from logeion.builds.cache import Files
 from logeion.builds.commands import run
+from logeion.builds.support import c_command
 
 # Hidden symbols are called directly, and perf still names them. Without a PLT, a call of libpython saves a jump.
 _FLAGS = ("-O2", "-w", "-fPIC", "-fwrapv", "-DNDEBUG", "-fvisibility=hidden", "-fno-plt")
@@ -30,10 +30,6 @@ _LINK = ("-bundle", "-undefined", "dynamic_lookup") if platform.system() == "Dar
 _JOBS_MAX = 8
 
 
-def command() -> list[str]:
-    return _words("CC") or [next(filter(shutil.which, ("cc", "gcc", "clang")), "cc")]
-
-
 def user_flags() -> list[str]:
     return _words("CFLAGS")
 
@@ -42,13 +38,13 @@ def identity() -> tuple[object, ...]:
     """All that decides the result, beside the C files. Raises BuildError."""
     python = (sys.version, builds.SUFFIX, platform.libc_ver())
     # With -march=native, the macros differ by processor.
-    return python, command(), _macros(), _FLAGS, _QUICK, _LINK, user_flags(), _words("LDFLAGS")
+    return python, c_command(), _macros(), _FLAGS, _QUICK, _LINK, user_flags(), _words("LDFLAGS")
 
 
 def make(work: Path, extensions: dict[str, list[str]], includes: list[str]) -> Files:
     """``extensions`` has the C files of each module, relative to ``work``. Raises BuildError."""
     folders = (*includes, sysconfig.get_path("include"), sysconfig.get_path("platinclude"))
-    cc = [*command(), *_FLAGS, *(f"-I{folder}" for folder in folders)]
+    cc = [*c_command(), *_FLAGS, *(f"-I{folder}" for folder in folders)]
     of_mypyc = {file for file in extensions[LIBRARY] if not Path(file).name.startswith("__native")}
     sizes = {file: (work / file).stat().st_size for files in extensions.values() for file in files}
     quick: list[str] = []
@@ -60,7 +56,7 @@ def make(work: Path, extensions: dict[str, list[str]], includes: list[str]) -> F
 
     def link(module: str) -> tuple[str, bytes]:
         objects, name = [f"{file}.o" for file in extensions[module]], builds.file_of(module).name
-        run("the linker", work, *command(), *_LINK, *objects, *_words("LDFLAGS"), "-o", name)
+        run("the linker", work, *c_command(), *_LINK, *objects, *_words("LDFLAGS"), "-o", name)
         return name, (work / name).read_bytes()
 
     with progress.step(f"compiling {len(sizes)} C files", sum(sizes.values())) as advance:
@@ -76,7 +72,7 @@ def make(work: Path, extensions: dict[str, list[str]], includes: list[str]) -> F
 
 def _macros() -> str:
     """The predefined macros. They name the compiler, its version and its target."""
-    said = run("the C compiler", Path(), *command(), *user_flags(), "-dM", "-E", "-x", "c", os.devnull)
+    said = run("the C compiler", Path(), *c_command(), *user_flags(), "-dM", "-E", "-x", "c", os.devnull)
     return "\n".join(sorted(said.splitlines()))
 
 

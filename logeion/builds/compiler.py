@@ -5,11 +5,9 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import platform
 import shutil
 import subprocess
 import sys
-import sysconfig
 import tempfile
 from pathlib import Path
 
@@ -17,23 +15,7 @@ from logeion import builds
 from logeion.builds import FOLDER, LIBRARY, RECORD, BuildError, c_compiler, cache, progress, tools
 from logeion.builds.cache import Files
 from logeion.builds.commands import COMMAND_S, run
-
-# Where mypy and its dependencies have wheels.
-_MACHINES = {"linux": ("x86_64", "aarch64"), "darwin": ("x86_64", "arm64")}
-
-
-def obstacle() -> str:
-    """Why this host cannot compile. Empty if it can."""
-    if platform.machine() not in _MACHINES.get(sys.platform, ()):
-        return f"there is no compiled build for {sys.platform} on {platform.machine()}"
-    unusual = sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED")
-    if unusual or sys.version_info[:2] > builds.NEWEST_PYTHON:
-        return "there is no compiled build for this Python"
-    if not shutil.which(c_compiler.command()[0]):
-        return "there is no C compiler (Debian: apt-get install gcc python3-dev)"
-    if not Path(sysconfig.get_path("include"), "Python.h").exists():
-        return "Python's headers are missing (Debian: apt-get install python3-dev)"
-    return ""
+from logeion.builds.support import obstacle
 
 
 def is_up_to_date(package: Path) -> bool:

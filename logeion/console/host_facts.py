@@ -15,6 +15,7 @@ from pathlib import Path
 import msgspec
 
 from logeion import builds, host
+from logeion.builds import support
 from logeion.log.formats.names import SET_ASIDE
 
 
@@ -24,6 +25,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     ``certificates`` has the end of each certificate file's validity; None if the file cannot be read. ``strays`` has
     the bytes of each directory that the node has set aside. ``cores`` and ``load`` are the whole host's, also in a
     container. ``allowed_cores`` is what this process may use; older nodes tell neither that nor ``build``.
+    ``build_advice`` comes from the host, because only it knows whether it can compile.
     """
 
     version: str
@@ -41,6 +43,7 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
     strays: dict[str, int] = {}
     allowed_cores: int | None = None
     build: str = "plain"
+    build_advice: str = ""
 
 
 def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
@@ -48,6 +51,7 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
     data = Path(data_dir).absolute()
     existing = next(path for path in (data, *data.parents) if os.path.exists(path))
     disk = shutil.disk_usage(existing)
+    build = builds.describe()
     return HostFacts(
         version=importlib.metadata.version("logeion"),
         python=platform.python_version(),
@@ -63,7 +67,8 @@ def host_facts(data_dir: str, cert_files: Iterable[str] = ()) -> HostFacts:
         now=time.time(),
         strays=_strays(data),
         allowed_cores=host.allowance()[0],
-        build=builds.describe(),
+        build=build,
+        build_advice=support.advice(build),
     )
 
 

@@ -15,6 +15,7 @@ import tempfile
 import time
 from pathlib import Path
 
+from logeion import builds
 from tests.harness.tools import ROOT
 from tests.matrix import kernel
 from tests.matrix.pythons import (
@@ -71,11 +72,17 @@ def python_of(part: str, own: Path | None) -> Path:
     return environment("own" if own else "debian", own or DEBIAN, NEWEST)
 
 
+def is_compiled(part: str) -> bool:
+    if part in VERSIONS:
+        return tuple(map(int, part.split("."))) <= builds.NEWEST_PYTHON
+    return part != "plain"
+
+
 def passes(part: str, python: Path, folder: Path, instead: str | None) -> bool:
     print(call(python, "-c", DESCRIBE), flush=True)
     tests = ON_THE_KERNEL if part == "kernel" else ON_EACH_PYTHON
     command = ["env", f"PATH={python.parent}:{os.environ['PATH']}:/usr/sbin:/sbin", "LOGEION_REQUIRE_ALL=1"]
-    command += [] if part == "plain" else ["LOGEION_BUILD=compiled"]
+    command += ["LOGEION_BUILD=compiled"] if is_compiled(part) else []
     command += ["sh", "-c", instead] if instead else ["python", "-m", "pytest", "-q", "--tb=short", *tests]
     if part != "kernel":
         return subprocess.call(command, cwd=folder) == 0
@@ -95,7 +102,8 @@ def readme_works(part: str, folder: Path, instead: str | None) -> bool:
         print(said := call("env", *settings, "make", "demo", cwd=Path(clone)))
         print(f"make demo took {time.monotonic() - began:.0f} s", flush=True)
         tests = ["env", *settings, "sh", "-c", instead or "make test"]
-        return ", build: plain" in said and "`make compile`" in said and subprocess.call(tests, cwd=clone) == 0
+        advice_fits = ("`make compile`" in said) == (part == "readme")
+        return ", build: plain" in said and advice_fits and subprocess.call(tests, cwd=clone) == 0
 
 
 def main() -> int:
@@ -124,7 +132,7 @@ def main() -> int:
                     passed = readme_works(part, Path(name), options.run)
                 else:
                     python = python_of(part, options.python)
-                    install(python, sdist, compiler=part != "plain")
+                    install(python, sdist, compiler=is_compiled(part))
                     passed = passes(part, python, Path(name), options.run)
             except (SetupError, subprocess.TimeoutExpired) as error:
                 print(error)

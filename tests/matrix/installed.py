@@ -16,6 +16,7 @@ from pathlib import Path
 import pytest
 
 import logeion
+from logeion import builds
 from logeion.testing import Kafka
 from logeion.wire.apis import MetadataRequest
 from tests.harness.broker import Broker
@@ -58,6 +59,8 @@ def test_every_module_imports_from_the_wheel() -> None:
 def test_the_node_runs_the_build_of_this_part(broker: Broker) -> None:
     build = os.environ.get("LOGEION_BUILD", "plain (nothing has been compiled)")
     assert f"build: {build}" in broker.log.read_text()
+    if sys.version_info[:2] > builds.NEWEST_PYTHON:
+        assert "logeion compile" not in broker.log.read_text()
     mapped = Path(f"/proc/{broker.pids('gateway')[0]}/maps").read_text()
     assert ("/_compiled/logeion." in mapped) == (build == "compiled")
 

@@ -77,7 +77,10 @@ def load_build() -> None:
     try:
         builds.load()
     except builds.BuildError as error:
-        raise CliError(str(error), f"unset {builds.VARIABLE}, or run: logeion compile") from None
+        from logeion.builds import support
+
+        alternative = "" if support.obstacle() else ", or run: logeion compile"
+        raise CliError(str(error), f"unset {builds.VARIABLE}{alternative}") from None
 
 
 def _addresses(context: click.Context, option: click.Parameter, text: str) -> str:

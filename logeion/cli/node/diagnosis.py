@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
-from logeion import builds
 from logeion.actors.metadata.features import ON_DEMAND
 from logeion.addresses import is_loopback
 from logeion.cli.kit.common import count, size_text
@@ -58,7 +57,7 @@ def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[F
         advice = "no node starts here: unset LOGEION_BUILD, or run `logeion compile`"
         yield Finding(where, "build", "problem", host.build, advice)
     else:
-        yield Finding(where, "build", "ok", host.build, builds.advice(host.build))
+        yield Finding(where, "build", "ok", host.build, host.build_advice)
     for file, until in host.certificates.items():
         days = -1 if until is None else (until - host.now) / 86_400
         state = "cannot be read" if until is None else "has expired" if days < 0 else f"lasts {days:.0f} more days"

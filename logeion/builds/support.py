@@ -1,0 +1,45 @@
+"""Says whether this host can compile. Nodes ask at their start, so this module imports little."""
+
+from __future__ import annotations
+
+import os
+import platform
+import shlex
+import shutil
+import sys
+import sysconfig
+from pathlib import Path
+
+from logeion import builds
+
+# Where mypy and its dependencies have wheels.
+_MACHINES = {"linux": ("x86_64", "aarch64"), "darwin": ("x86_64", "arm64")}
+
+
+def c_command() -> list[str]:
+    return shlex.split(os.environ.get("CC", "")) or [next(filter(shutil.which, ("cc", "gcc", "clang")), "cc")]
+
+
+def obstacle() -> str:
+    """Why this host cannot compile. Empty if it can."""
+    if platform.machine() not in _MACHINES.get(sys.platform, ()):
+        return f"there is no compiled build for {sys.platform} on {platform.machine()}"
+    unusual = sys.implementation.name != "cpython" or sysconfig.get_config_var("Py_GIL_DISABLED")
+    if unusual or sys.version_info[:2] > builds.NEWEST_PYTHON:
+        return "there is no compiled build for this Python"
+    try:
+        command = c_command()
+    except ValueError as error:
+        return f"the variable CC is not a command: {error}"
+    if not shutil.which(command[0]):
+        return "there is no C compiler (Debian: apt-get install gcc python3-dev)"
+    if not Path(sysconfig.get_path("include"), "Python.h").exists():
+        return "Python's headers are missing (Debian: apt-get install python3-dev)"
+    return ""
+
+
+def advice(build: str) -> str:
+    """What to do about a build that ``describe`` has named. Empty if it is compiled, or has to be plain."""
+    if build.startswith("plain") and f"{builds.VARIABLE}=plain" not in build and not obstacle():
+        return "to save CPU, run `logeion compile` and restart the node"
+    return ""
