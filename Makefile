@@ -3,12 +3,13 @@ SHELL := /bin/bash
 .DELETE_ON_ERROR:
 .DEFAULT_GOAL := help
 
-PYTHON ?= $(shell for p in python3 python3.14 python3.13 python3.12 python3.11 python; do \
+PYTHON ?= $(shell for p in python3 python3.14 python3.13 python3.12 python3.11 python3.15 python; do \
 	$$p -c 'import sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null && { echo $$p; break; }; done)
 VENV := .venv
 BIN := $(VENV)/bin
 PY := $(BIN)/python
-PYTEST := $(PY) -m pytest -n 4 --dist worksteal -ra
+# DURATIONS=10 prints the ten slowest tests, and the seconds of each folder.
+PYTEST = $(PY) -m pytest -n 4 --dist worksteal -ra $(addprefix --durations=,$(DURATIONS))
 TESTS ?= tests
 SEED ?= 0
 SEEDS ?= 10000
@@ -27,10 +28,6 @@ COMPILED_TESTS := $(addprefix tests/,access actors authentication cluster intero
 ifdef GATEWAYS
 export LOGEION_NODE__GATEWAYS := $(GATEWAYS)
 endif
-
-.PHONY: help
-help: ## list the commands
-	@grep -hE '^[a-z-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 19
 
 # .venv grows in three steps, and each has a stamp: what a node needs, what `make test` needs, and everything.
 # A stamp is newer than what names the dependencies, so a second run does nothing.
@@ -55,45 +52,17 @@ $(VENV)/.for-tests: setup.cfg pyproject.toml
 $(VENV)/.installed: setup.cfg pyproject.toml
 	$(call install,Logeion and all libraries for development,[dev],.for-nodes .for-tests .installed)
 
-.PHONY: install
-install: $(VENV)/.installed ## make .venv with everything in it (does nothing when up to date)
+##@ Every day
 
-.PHONY: compile
-compile: install ## compile the hot path, if a C compiler is there (does nothing when up to date)
-	$(PY) -m logeion.builds
+.PHONY: demo
+demo: $(VENV)/.for-nodes ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
+	$(BIN)/logeion demo
+	@$(PY) -c 'from logeion.builds import describe, support; raise SystemExit(bool(support.advice(describe())))' \
+		|| echo 'The nodes ran as plain Python. After `make compile` they need less CPU.'
 
 .PHONY: test
 test: $(VENV)/.for-tests ## the first tier of tests: every part, without root or further tools (TESTS=tests/wire for one part)
 	$(PYTEST) -m 'not second_tier and not release' $(TESTS)
-
-.PHONY: test-compiled
-test-compiled: export LOGEION_BUILD = compiled
-test-compiled: TESTS = $(COMPILED_TESTS)
-test-compiled: compile ## unit tests, clusters, foreign clients and faults, with pytest's own process compiled too
-	$(PYTEST) -p tests.compiled -m '$(MARKS)' $(TESTS)
-
-.PHONY: test-all
-test-all: tools docs compile ## what CI tests: adds foreign clients and slower tests (needs root, and the tools of .ci/run)
-	$(PYTEST) -m 'not release' $(TESTS)
-
-.PHONY: second-tier
-second-tier: tools docs compile ## only what `make test-all` adds to `make test`
-	$(PYTEST) -m 'second_tier and not release' --durations 25 $(TESTS)
-
-.PHONY: long-tests
-long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
-	$(PY) -m tests.manual.downloads trino
-	$(PY) -m tests.harness.peers fetch mysql
-	LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.[test-drivers]'
-	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
-
-.PHONY: upgrades
-upgrades: compile ## upgrade a cluster of each release under load
-	$(PY) -m pytest tests/soak/test_upgrade.py
-
-.PHONY: release-check
-release-check: compile ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix containers"
-	$(PY) -m tests.release $(PARTS)
 
 .PHONY: check
 check: install ## lint, format, types, layers, house rules, links, documents, wheel
@@ -105,21 +74,27 @@ check: install ## lint, format, types, layers, house rules, links, documents, wh
 	$(PY) -m docs.tools.reference --check
 	$(PY) -m pytest -q tests/test_tidy.py
 
-.PHONY: types
-types: install ## what a user's type checker sees of the built wheel: everything has a type
-	test -x .tools/types/bin/pyright || ($(PYTHON) -m venv .tools/types && .tools/types/bin/pip install -qq --disable-pip-version-check pyright)
-	rm -rf .tools/types/wheel
-	LOGEION_BUILD=plain $(PY) .ci/check_tree.py --wheel .tools/types/wheel
-	.tools/types/bin/pip install -qq --disable-pip-version-check --force-reinstall "$$(echo .tools/types/wheel/logeion-*.whl)[otel]"
-	cd .tools/types && PATH="$$PWD/bin:$$PATH" VIRTUAL_ENV="$$PWD" bin/pyright --ignoreexternal --verifytypes logeion
+.PHONY: format
+format: install ## write what `make check` asks of the layout
+	$(BIN)/ruff check --fix-only --quiet .
+	$(BIN)/ruff format .
 
-.PHONY: blocking-admin
-blocking-admin: install ## generate the operations of the blocking Admin from those of the asyncio Admin
-	$(PY) -m tests.client.blocking_admin
+.PHONY: install
+install: $(VENV)/.installed ## make .venv with everything in it (does nothing when up to date)
 
-.PHONY: reference
-reference: install ## write docs/reference again, from the code
-	$(PY) -m docs.tools.reference
+.PHONY: compile
+compile: install ## compile the hot path, if a C compiler is there (does nothing when up to date)
+	$(PY) -m logeion.builds
+
+.PHONY: clean
+clean: ## remove what was built (not .venv, not .tools)
+	rm -rf build logeion/_compiled dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis .benchmarks .coverage*
+
+.PHONY: help
+help: ## list the commands
+	@awk -F ':.*## ' '/^##@ / { print gap substr($$0, 5); gap = "\n" } /^[a-z-]+:.*## / { printf "  %-19s%s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+
+##@ Documents and generated code
 
 .tools/docs/.installed: docs/tools/requirements.txt
 	test -x .tools/docs/bin/pip || $(PYTHON) -m venv .tools/docs
@@ -131,28 +106,59 @@ docs: .tools/docs/.installed ## build the manual as a searchable site, in build/
 	NO_MKDOCS_2_WARNING=1 .tools/docs/bin/mkdocs build
 	@echo "to read it: $(PYTHON) -m http.server --bind 127.0.0.1 --directory build/site"
 
-.PHONY: format
-format: install ## write what `make check` asks of the layout
-	$(BIN)/ruff check --fix-only --quiet .
-	$(BIN)/ruff format .
+.PHONY: reference
+reference: install ## write docs/reference again, from the code
+	$(PY) -m docs.tools.reference
 
-.PHONY: demo
-demo: $(VENV)/.for-nodes ## three nodes: publish the standard library's source, kill a leader half way, lose nothing
-	$(BIN)/logeion demo
-	@$(PY) -c 'from logeion import builds; raise SystemExit(bool(builds.advice(builds.describe())))' \
-		|| echo 'The nodes ran as plain Python. After `make compile` they need less CPU.'
+.PHONY: figures
+figures: install ## write the tables and the plot of the documents from bench/results
+	$(PY) -m bench.figures
 
-.PHONY: mac
-mac: compile ## on a Mac: try the broker, and write what happens into mac-report.txt
-	{ uname -a; sw_vers; $(PY) -VV; git rev-parse HEAD; $(BIN)/logeion demo; \
-		$(PY) -m pytest tests/host tests/log/test_log.py tests/testing; } 2>&1 | tee mac-report.txt
+.PHONY: blocking-admin
+blocking-admin: install ## generate the operations of the blocking Admin from those of the asyncio Admin
+	$(PY) -m tests.client.blocking_admin
 
-.PHONY: matrix
-matrix: install ## the compiled wheel on each Python and on Debian's kernel, the plain one, and fresh clones (PARTS="3.14 kernel")
-	$(PY) -m tests.matrix $(PARTS)
+##@ More tests
+
+.PHONY: test-all
+test-all: tools docs compile ## what CI tests: adds foreign clients and slower tests (needs root, and the tools of .ci/run)
+	$(PYTEST) -m 'not release' $(TESTS)
+
+.PHONY: second-tier
+second-tier: DURATIONS = 25
+second-tier: tools docs compile ## only what `make test-all` adds to `make test`
+	$(PYTEST) -m 'second_tier and not release' $(TESTS)
+
+.PHONY: test-compiled
+test-compiled: export LOGEION_BUILD = compiled
+test-compiled: TESTS = $(COMPILED_TESTS)
+test-compiled: compile ## unit tests, clusters, foreign clients and faults, with pytest's own process compiled too
+	$(PYTEST) -p tests.compiled -m '$(MARKS)' $(TESTS)
+
+.PHONY: long-tests
+long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
+	$(PY) -m tests.manual.downloads trino
+	$(PY) -m tests.harness.peers fetch mysql
+	LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.[test-drivers]'
+	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
+
+.PHONY: types
+types: install ## what a user's type checker sees of the built wheel: everything has a type
+	test -x .tools/types/bin/pyright || ($(PYTHON) -m venv .tools/types && .tools/types/bin/pip install -qq --disable-pip-version-check pyright)
+	rm -rf .tools/types/wheel
+	LOGEION_BUILD=plain $(PY) .ci/check_tree.py --wheel .tools/types/wheel
+	.tools/types/bin/pip install -qq --disable-pip-version-check --force-reinstall "$$(echo .tools/types/wheel/logeion-*.whl)[otel]"
+	cd .tools/types && PATH="$$PWD/bin:$$PATH" VIRTUAL_ENV="$$PWD" bin/pyright --ignoreexternal --verifytypes logeion
+
+.PHONY: tools
+tools: install ## fetch foreign clients and brokers into .tools/ and compile the Java programs, for tests and benchmarks
+	$(PY) -m tests.harness.peers fetch
+	$(PY) -m tests.manual.downloads
+
+##@ Simulators and faults
 
 WORLDS := $(addprefix sim-,cluster transaction queue mirror tiering)
-.PHONY: sim $(WORLDS) sim-group sim-raft sim-planted
+.PHONY: sim $(WORLDS) sim-group sim-consumer sim-raft sim-planted
 sim: $(WORLDS) sim-group sim-consumer sim-raft sim-planted ## all simulators, SEEDS=10000 worlds each from SEED=0 on; one alone: sim-cluster, -transaction, -queue, -mirror, -tiering, -group, -consumer, -raft, -planted
 
 $(WORLDS): sim-%: install
@@ -182,10 +188,6 @@ chaos: compile ## MINUTES=10 of faults of power, network, disks, clocks and proc
 .PHONY: process-chaos
 process-chaos: compile ## MINUTES=10 of kill -9, SIGSTOP and restarts on three nodes, judged; needs no root: SEED=0
 	$(PY) -m tests.soak.chaos --minutes $(MINUTES) --seed $(SEED)
-
-.PHONY: rolling
-rolling: compile ## one rolling upgrade and ten rolling restarts under load
-	$(PY) -m tests.soak.rolling
 
 .PHONY: transaction-kills
 transaction-kills: compile ## KILLS=500 of partitions, coordinators and nodes under transactions, judged: SEED=0
@@ -221,20 +223,51 @@ database-kills: compile ## KILLS=100 of web process, relay, consumer and node un
 	$(PY) -m tests.soak.database_kills --server postgresql --kills $(KILLS) --seed $(SEED)
 	$(PY) -m tests.soak.database_kills --server mariadb --kills $(KILLS) --seed $(SEED)
 
-.PHONY: tools
-tools: install ## fetch foreign clients and brokers into .tools/ and compile the Java programs, for tests and benchmarks
-	$(PY) -m tests.harness.peers fetch
-	$(PY) -m tests.manual.downloads
+##@ Platforms, deployments and upgrades
+
+.PHONY: matrix
+matrix: install ## the compiled wheel on each Python and on Debian's kernel, the plain one, and fresh clones (PARTS="3.14 kernel")
+	$(PY) -m tests.matrix $(PARTS)
+
+.PHONY: mac
+mac: compile ## on a Mac: try the broker, and write what happens into mac-report.txt
+	{ uname -a; sw_vers; $(PY) -VV; git rev-parse HEAD; $(BIN)/logeion demo; \
+		$(PY) -m pytest tests/host tests/log/test_log.py tests/testing; } 2>&1 | tee mac-report.txt
+
+.PHONY: containers
+containers: install ## build the image, and run it alone, by Compose and as Kubernetes pods (needs root, and Debian's Podman)
+	$(PY) -m tests.deploy.containers
+
+.PHONY: deploying
+deploying: install ## try the generated deployments with systemd and Ansible, in namespaces (needs root)
+	$(PY) -m pytest -rs tests/deploy/trial.py
+
+.PHONY: securing
+securing: install ## secure a running cluster of three nodes under load
+	$(PY) -m tests.soak.securing
+
+.PHONY: upgrades
+upgrades: compile ## upgrade a cluster of each release under load
+	$(PY) -m pytest tests/soak/test_upgrade.py
+
+.PHONY: rolling
+rolling: compile ## one rolling upgrade and ten rolling restarts under load
+	$(PY) -m tests.soak.rolling
+
+##@ Comparisons with Apache Kafka
 
 .PHONY: kafka-peer
 kafka-peer: tools ## run the interop tests against a real Apache Kafka instead of Logeion
 	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/interop
 
-.PHONY: exactly-once
-exactly-once: install ## kill Kafka Streams, Connect and Flink inside transactions: on Apache Kafka, then on Logeion
-	$(PY) -m tests.harness.peers fetch kafka streams flink
-	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest -rP tests/interop/exactly_once.py
-	$(PY) -m pytest -rP tests/interop/exactly_once.py
+.PHONY: client-peer
+client-peer: tools ## run the integration tests of the client and of streams against a real Apache Kafka instead of Logeion
+	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
+		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
+		tests/client/test_transactions.py tests/streams/test_broker.py -k 'not queues.md'
+	$(PY) -m tests.harness.peers fetch queues
+	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
+		tests/client/test_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py -k 'queue or share'
 
 .PHONY: acl-peer
 acl-peer: tools ## record what a real Apache Kafka denies, and compare Logeion with it on 10,000 sets of rules too
@@ -247,30 +280,13 @@ tiering-peer: tools ## record the offsets and refusals of a tiering Apache Kafka
 	$(PY) -m tests.tiering.peer
 	$(PY) -m pytest tests/tiering/test_as_kafka.py
 
-.PHONY: securing
-securing: install ## secure a running cluster of three nodes under load
-	$(PY) -m tests.soak.securing
+.PHONY: exactly-once
+exactly-once: install ## kill Kafka Streams, Connect and Flink inside transactions: on Apache Kafka, then on Logeion
+	$(PY) -m tests.harness.peers fetch kafka streams flink
+	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest -rP tests/interop/exactly_once.py
+	$(PY) -m pytest -rP tests/interop/exactly_once.py
 
-.PHONY: deploying
-deploying: install ## try the generated deployments with systemd and Ansible, in namespaces (needs root)
-	$(PY) -m pytest -rs tests/deploy/trial.py
-
-.PHONY: containers
-containers: install ## build the image, and run it alone, by Compose and as Kubernetes pods (needs root, and Debian's Podman)
-	$(PY) -m tests.deploy.containers
-
-.PHONY: client-peer
-client-peer: tools ## run the integration tests of the client and of streams against a real Apache Kafka instead of Logeion
-	$(PY) -m tests.harness.peers run kafka -- $(PY) -m pytest tests/client/test_broker.py tests/client/test_sync.py \
-		tests/client/test_subscriber.py tests/client/test_compat.py tests/client/test_guide.py \
-		tests/client/test_transactions.py tests/streams/test_broker.py -k 'not queues.md'
-	$(PY) -m tests.harness.peers fetch queues
-	$(PY) -m tests.harness.peers run --queues kafka -- $(PY) -m pytest tests/client/test_queues.py \
-		tests/client/test_guide.py tests/cli/test_queue.py tests/interop/test_share_groups.py -k 'queue or share'
-
-.PHONY: figures
-figures: install ## write the tables and the plot of the documents from bench/results
-	$(PY) -m bench.figures
+##@ Benchmarks
 
 .PHONY: bench
 bench: tools compile ## measure the published tables beside Kafka (about an hour, needs Go; STEPS="start failover" for some)
@@ -285,10 +301,26 @@ bench-limits: tools compile ## measure the promised limits of time and memory, o
 bench-micro: install ## the pytest-benchmark suite: the wire codec and the log, in plain Python
 	$(PY) -m pytest bench/micro --benchmark-only --benchmark-columns=median,iqr,ops --benchmark-sort=name
 
+##@ Releases
+
+.PHONY: release-check
+release-check: compile ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix containers dist"
+	$(PY) -m tests.release $(PARTS)
+
+.tools/release/.installed: .ci/dist-requirements.txt
+	test -x .tools/release/bin/pip || $(PYTHON) -m venv .tools/release
+	.tools/release/bin/python -m pip install -qq --disable-pip-version-check --requirement $<
+	@touch $@
+
+.PHONY: dist
+dist: install .tools/release/.installed ## replace dist/ by the sdist, the plain wheel and a manylinux wheel, checked by twine
+	$(PY) .ci/dist.py
+
+.PHONY: dist-check
+dist-check: dist ## `make dist`, then install each file outside the checkout and run the README (needs root)
+	$(PY) -m tests.manual.downloads
+	LOGEION_REQUIRE_ALL=1 $(PY) -m pytest tests/manual/dist_files.py
+
 .PHONY: wheel
 wheel: install ## build the compiled wheel into dist/
 	LOGEION_BUILD=$${LOGEION_BUILD:-compiled} $(PY) .ci/check_tree.py --wheel dist
-
-.PHONY: clean
-clean: ## remove what was built (not .venv, not .tools)
-	rm -rf build logeion/_compiled dist *.egg-info .pytest_cache .mypy_cache .ruff_cache .import_linter_cache .hypothesis .benchmarks .coverage*

@@ -108,14 +108,17 @@ def name_faults(files: list[Path]) -> Iterator[str]:
                     yield f"{name}: no module {module}"
 
 
+def copy_tree(files: list[Path], into: Path) -> None:
+    for name in files:
+        (into / name).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy2(ROOT / name, into / name, follow_symlinks=False)
+
+
 def build_wheel(files: list[Path], into: Path, **variables: str) -> Path:
     """Build from a copy of the tracked files, so that neither an old build/ nor a file git does not know gets in."""
     with tempfile.TemporaryDirectory() as scratch:
         copy = Path(scratch) / "tree"
-        for name in files:
-            target = copy / name
-            target.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copy2(ROOT / name, target, follow_symlinks=False)
+        copy_tree(files, copy)
         built = Path(scratch) / "wheel"
         subprocess.run(
             [*PIP, "wheel", "--no-deps", "--no-build-isolation", "--wheel-dir", str(built), str(copy)],

@@ -47,6 +47,7 @@ IMPORTED = pytest.StashKey[set[str]]()
 def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.skips")
     config.pluginmanager.import_plugin("tests.summary")
+    config.pluginmanager.import_plugin("tests.folder_times")
     config.pluginmanager.import_plugin("tests.tiers")
     config.pluginmanager.import_plugin("tests.extras")
     config.stash[IMPORTED] = set()

@@ -19,7 +19,7 @@ from tests.harness.tools import ROOT
 
 SIMULATORS = ("cluster", "transaction", "queue", "mirror", "tiering", "group", "consumer", "raft", "planted")
 PARTS = {
-    "tests": ["long-tests"],
+    "tests": ["long-tests", "bench-micro"],
     "sim": [f"sim-{name}" for name in SIMULATORS],
     "chaos": ["chaos"],
     "kills": [
@@ -34,6 +34,7 @@ PARTS = {
     "upgrades": ["upgrades", "rolling"],
     "matrix": ["matrix"],
     "containers": ["containers"],
+    "dist": ["dist-check"],
 }
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 
 import pytest
@@ -34,5 +35,6 @@ def test_each_part_has_its_targets_in_the_makefile():
     def commands(*targets):
         return subprocess.check_output(["make", "--dry-run", "--old-file=install", *targets], cwd=ROOT, text=True)
 
-    assert [name for names in release.PARTS.values() for name in names if " tests" not in commands(name)] == []
+    targets = [name for names in release.PARTS.values() for name in names]
+    assert [name for name in targets if not re.search(" tests| bench/", commands(name))] == []
     assert commands(*release.PARTS["sim"]) == commands("sim")

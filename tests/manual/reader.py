@@ -2,6 +2,7 @@
 
 The arguments are the pages; `A+B` continues page A with B. The README's installation comes first.
 With `--git`, `--zip` or `--wheel` before them, it installs from a git URL, a ZIP of the source, or a wheel.
+`--file=PATH` installs a file that is already built.
 Prints all that the user would see.
 """
 
@@ -9,6 +10,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import shutil
 import signal
 import sys
@@ -144,7 +146,9 @@ def clone(folder: Path) -> Path:
 def installation(source: str, folder: Path) -> list[pages.Command]:
     """The commands that replace `pip install .`. The last one runs outside the clone."""
     commit = "git init -q -b main && git add . && git -c user.name=reader -c user.email=reader@localhost commit -qm all"
+    source, _, path = source.partition("=")
     lines = {
+        "--file": ["cd ~/hello", f"pip install {shlex.quote(path)}"],
         "--git": [commit, "cd ~/hello", f"pip install git+{folder.as_uri()}"],
         "--zip": [commit, "git archive --prefix=logeion/ -o ~/main.zip HEAD", "cd ~/hello", "pip install ~/main.zip"],
         "--wheel": ["pip wheel --no-deps --wheel-dir ~ .", "cd ~/hello", "pip install ~/logeion-*.whl"],
