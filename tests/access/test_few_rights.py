@@ -16,6 +16,7 @@ from tests.cli.test_usage import run
 from tests.client.queues import PATIENCE_S, jobs, next_job
 from tests.client.transactions import committed
 from tests.harness.broker import Broker
+from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
 
@@ -69,7 +70,12 @@ def test_a_transactional_batch_needs_the_id_of_its_producer_and_the_right_to_it(
     with WireClient(guarded.bootstrap) as wire:
         wire.create("borrowed", 1)
         for version in (9, 12):
-            for name, code in {None: 53, "": 53, "theirs": 53, "mine": 49}.items():
+            for name, code in {
+                None: Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                "": Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                "theirs": Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                "mine": Code.INVALID_PRODUCER_ID_MAPPING,
+            }.items():
                 answer = ask(wire, apis.ProduceRequest(name, -1, 10_000, data), version)
                 assert answer.responses[0].partition_responses[0].error_code == code, name
 

@@ -19,6 +19,7 @@ from logeion.cli.main import cli
 from logeion.wire import apis
 from tests.access.table import ask
 from tests.harness.broker import Broker
+from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.raw_client import batch
 from tests.harness.wire_client import WireClient
@@ -50,7 +51,11 @@ def test_a_fetch_session_loses_and_regains_a_topic(admin: logeion.Admin, wire: W
     admin.create_acls([Acl("*", "write", "topic", "session")])
     wire.produce("session", 0)
     (denied,) = wire.fetch({}, version=16, session=(session, 1)).responses[0].partitions
-    assert (denied.error_code, denied.high_watermark, bytes(denied.records)) == (29, -1, b"")
+    assert (denied.error_code, denied.high_watermark, bytes(denied.records)) == (
+        Code.TOPIC_AUTHORIZATION_FAILED,
+        -1,
+        b"",
+    )
     admin.create_acls([Acl("*", "read", "topic", "ses", prefixed=True)])
     assert wire.fetch({}, version=16, session=(session, 2)).responses[0].partitions[0].records
 
@@ -64,14 +69,16 @@ def test_a_parked_fetch_gets_no_record_after_its_right_has_ended(
         reader.send(1, 12, apis.FetchRequest(max_wait_ms=20_000, min_bytes=1, topics=[topic]))
         admin.create_acls([Acl("*", "write", "topic", "parked")])
         wire.produce("parked", 0)
-        assert reader.receive(1, 12).responses[0].partitions[0].error_code == 29
+        assert reader.receive(1, 12).responses[0].partitions[0].error_code == Code.TOPIC_AUTHORIZATION_FAILED
 
 
 def test_denied_requests_change_nothing_and_are_logged(guarded: Broker, admin: logeion.Admin, wire: WireClient) -> None:
     kept_id = wire.create("kept", 1)
     wire.create("open", 1)
     admin.create_acls([Acl("*", "describe", "topic", "kept", prefixed=True), Acl("*", "alter", "cluster")])
-    assert ask(wire, produce("kept"), 9).responses[0].partition_responses[0].error_code == 29
+    assert (
+        ask(wire, produce("kept"), 9).responses[0].partition_responses[0].error_code == Code.TOPIC_AUTHORIZATION_FAILED
+    )
     ask(wire, apis.MetadataRequest([apis.MetadataRequestTopic(name=name) for name in ("kept-new", "open-new")]))
     states = [
         apis.DeleteTopicState(*case)
@@ -115,7 +122,7 @@ def test_the_first_answer_of_a_restarted_gateway_obeys_the_acls(guarded: Broker,
     for pid in (guarded.pid_of("controller"), guarded.pid_of("gateway")):
         os.kill(pid, signal.SIGKILL)
     answer = until(lambda: answered(guarded, apis.MetadataRequest([apis.MetadataRequestTopic(name="late")])), 30)
-    assert answer.topics[0].error_code == 29
+    assert answer.topics[0].error_code == Code.TOPIC_AUTHORIZATION_FAILED
 
 
 def answered(broker: Broker, request: Any, source: str = "") -> Any:
@@ -173,7 +180,7 @@ def test_connections_are_limited_by_address(guarded: Broker, admin: logeion.Admi
     hello = apis.DescribeClusterRequest()
     admin.set_quota({"connection_creation_rate": 1}, ip="127.0.2.1")
     assert 10 <= sum(bool(answered(guarded, hello, "127.0.2.1")) for _ in range(50)) < 50
-    for value, code in (("somewhere:1", 42), ("127.0.2.2:0, [::1]:7", 0)):
+    for value, code in (("somewhere:1", Code.INVALID_REQUEST), ("127.0.2.2:0, [::1]:7", 0)):
         change = apis.IncrementalAlterableConfig("max.connections.per.ip.overrides", 0, value)
         request = apis.IncrementalAlterConfigsRequest([apis.IncrementalAlterConfigsResource(4, "", [change])])
         assert ask(wire, request).responses[0].error_code == code

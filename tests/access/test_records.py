@@ -21,6 +21,7 @@ from logeion.actors.metadata.security import (
 )
 from logeion.actors.rules.authorizer import AclFilter, Authorizer
 from tests.actors.controller.controller_world import World
+from tests.harness.error_codes import Code
 
 ACL = Acl(2, 3, "orders", "User:ada", "*", 3, 3)
 SECRET = ScramCredential(salt=b"secret", iterations=4096, stored_key=b"secret", server_key=b"secret")
@@ -70,7 +71,10 @@ def test_no_part_of_a_commit_has_an_allow_without_its_deny() -> None:
 def test_nothing_is_written_beside_an_older_node_and_no_older_node_joins_afterwards() -> None:
     world = World(1)
     world.register(2, features=OLDER)
-    assert codes(world, *RECORDS) == [35, 35, 35] and SECURITY not in world.image.features
+    assert (
+        codes(world, *RECORDS) == [Code.UNSUPPORTED_VERSION, Code.UNSUPPORTED_VERSION, Code.UNSUPPORTED_VERSION]
+        and SECURITY not in world.image.features
+    )
     world.register(2)
     assert codes(world, *RECORDS) == [0, 0, 0]
     assert isinstance(world.register(3, features=OLDER), m.Refused)
@@ -82,7 +86,7 @@ def test_a_full_image_takes_only_removals(monkeypatch: pytest.MonkeyPatch) -> No
     world = World(1)
     codes(world, RECORDS[0])
     monkeypatch.setattr(security, "BYTES_MAX", world.image.security.size)
-    assert codes(world, RECORDS[1], SecurityImage().present(RECORDS[0]), RECORDS[1]) == [44, 0, 0]
+    assert codes(world, RECORDS[1], SecurityImage().present(RECORDS[0]), RECORDS[1]) == [Code.POLICY_VIOLATION, 0, 0]
 
 
 @pytest.mark.parametrize("limit", ["SCANNED_MAX", "DELETED_BYTES_MAX"])
@@ -90,7 +94,7 @@ def test_too_large_a_deletion_deletes_nothing(monkeypatch: pytest.MonkeyPatch, l
     world = World(1)
     codes(world, *RECORDS)
     monkeypatch.setattr(security, limit, 50)
-    assert world.ask(m.DeleteAcls(filters=[EVERY_ACL] * 51)).code == 44
+    assert world.ask(m.DeleteAcls(filters=[EVERY_ACL] * 51)).code == Code.POLICY_VIOLATION
     assert world.image.security.acl_count == 1
 
 

@@ -26,6 +26,7 @@ from logeion.certificates import files_of
 from logeion.cli.main import cli as root
 from logeion.wire.apis import MetadataRequest
 from tests.actors.lanes.lane_table_world import Actor, hello, until
+from tests.harness.error_codes import Code
 from tests.harness.ports import free_ports
 from tests.harness.secured import Secrets, SecuredClient
 from tests.harness.served import served
@@ -156,7 +157,8 @@ def test_a_running_cluster_changes_from_the_secret_to_certificates(tmp_path: Pat
             listed = {broker.node_id for broker in told.brokers}
             assert told.controller_id in listed
             assert all(
-                partition.leader_id in listed or partition.error_code == 72 for partition in told.topics[0].partitions
+                partition.leader_id in listed or partition.error_code == Code.LISTENER_NOT_FOUND
+                for partition in told.topics[0].partitions
             )
             return [broker.port for broker in told.brokers]
 

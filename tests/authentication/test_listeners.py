@@ -19,6 +19,7 @@ from logeion.certificates import LOOPBACK
 from logeion.wire import apis
 from logeion.wire.codec import encode_request
 from tests.harness.broker import Broker
+from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.secured import MECHANISMS, PASSWORDS, Secrets, SecuredClient, addresses_of, secured_broker
 
@@ -121,7 +122,7 @@ def test_a_user_authenticates_again_but_stays_the_same(files: Secrets, connect: 
     for _ in range(2):
         answer = client.log_in(mechanism, files.conversation(mechanism))
         assert (answer.error_code, answer.session_lifetime_ms) == (0, REAUTH_MS) and told_address(client)
-    assert client.log_in(mechanism, files.conversation(mechanism, "bob")).error_code == 58
+    assert client.log_in(mechanism, files.conversation(mechanism, "bob")).error_code == Code.SASL_AUTHENTICATION_FAILED
     assert client.is_closed()
 
 
@@ -132,13 +133,13 @@ def test_an_unknown_user_fails_as_a_wrong_password_does(files: Secrets, connect:
         client = connect("SASL_PLAINTEXT")
         answers.append(client.log_in(mechanism, files.conversation(mechanism, user, "a-wrong-password")))
         assert client.is_closed()
-    assert answers[0] == answers[1] and answers[0].error_code == 58
+    assert answers[0] == answers[1] and answers[0].error_code == Code.SASL_AUTHENTICATION_FAILED
 
 
 def test_the_users_file_is_read_again(files: Secrets, connect: Connect) -> None:
     users = files.folder / "users"
     before = users.read_text()
-    for text, code in ((before + "carol = a=b\n", 0), (before, 58)):
+    for text, code in ((before + "carol = a=b\n", 0), (before, Code.SASL_AUTHENTICATION_FAILED)):
         users.write_text(text)
         assert connect("SASL_PLAINTEXT").log_in("PLAIN", files.conversation("PLAIN", "carol", "a=b")).error_code == code
 
@@ -187,8 +188,8 @@ def test_a_request_behind_the_password_waits_for_it(
 
 def test_requests_out_of_order_get_kafkas_errors(connect: Connect) -> None:
     answer = connect("SASL_PLAINTEXT").ask(17, 1, apis.SaslHandshakeRequest(mechanism="GSSAPI"))
-    assert (answer.error_code, answer.mechanisms) == (33, MECHANISMS)
-    assert connect("SASL_PLAINTEXT").ask(36, 2, apis.SaslAuthenticateRequest()).error_code == 34
+    assert (answer.error_code, answer.mechanisms) == (Code.UNSUPPORTED_SASL_MECHANISM, MECHANISMS)
+    assert connect("SASL_PLAINTEXT").ask(36, 2, apis.SaslAuthenticateRequest()).error_code == Code.ILLEGAL_SASL_STATE
 
 
 def test_version_0_of_the_handshake_is_followed_by_bare_messages(files: Secrets, connect: Connect) -> None:

@@ -11,6 +11,7 @@ from typing import Any
 
 import pytest
 
+from tests.harness.error_codes import Code
 from tests.harness.polling import until
 
 
@@ -256,10 +257,10 @@ def test_topics_and_their_configurations(kafka: ModuleType, admin: Any, topic: s
     (found,) = admin.describe_topics([topic])
     assert found["name"] == topic and found["error_code"] == 0 and len(found["partitions"]) == 2
     assert set(found["partitions"][0]) >= {"partition_index", "leader_id", "replica_nodes", "isr_nodes"}
-    assert admin.describe_topics(["nobody-has-this"])[0]["error_code"] == 3
+    assert admin.describe_topics(["nobody-has-this"])[0]["error_code"] == Code.UNKNOWN_TOPIC_OR_PARTITION
     with pytest.raises(errors.TopicAlreadyExistsError):
         admin.create_topics([topic])
-    assert admin.create_topics([topic], raise_errors=False)["topics"][0]["error_code"] == 36
+    assert admin.create_topics([topic], raise_errors=False)["topics"][0]["error_code"] == Code.TOPIC_ALREADY_EXISTS
     admin.create_partitions({topic: 3})
     assert len(admin.describe_topics([topic])[0]["partitions"]) == 3
     resource = library.ConfigResource("topic", topic, {"retention.ms": "1234567"})

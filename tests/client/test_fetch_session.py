@@ -6,6 +6,7 @@ import random
 
 from logeion.client.consumer.fetch_session import LAST_EPOCH, Asked, FetchSession
 from logeion.client.positions import TopicPartition
+from tests.harness.error_codes import Code
 
 A, B, C = TopicPartition("t", 0), TopicPartition("t", 1), TopicPartition("u", 0)
 
@@ -57,7 +58,7 @@ def test_without_sessions_every_fetch_says_everything() -> None:
 
 
 def test_a_session_that_is_lost_begins_again_at_once() -> None:
-    for code in (70, 71):
+    for code in (Code.FETCH_SESSION_ID_NOT_FOUND, Code.INVALID_FETCH_SESSION_EPOCH):
         session = FetchSession()
         session.ask({A: (5, 100, 1)})
         session.answered(0, 77)

@@ -27,6 +27,7 @@ from logeion.wire.errors import TransactionalIdAuthorizationFailedError
 from logeion.wire.records import Record, build_batch
 from tests.harness import wire_client
 from tests.harness.broker import Broker, running_broker
+from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.raw_client import Connection
 from tests.soak.fuzz_live import Bystanders, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
@@ -187,7 +188,7 @@ def test_an_unknown_version_of_api_versions_is_answered_in_the_oldest_form(broke
     with Connection(broker.bootstrap, timeout_s=60) as client:
         client.socket.sendall(struct.pack(">ihhih", 10, 18, 99, 7, -1))
         correlation, code = struct.unpack_from(">ih", client.frame())
-        assert (correlation, code) == (7, 35)
+        assert (correlation, code) == (7, Code.UNSUPPORTED_VERSION)
 
 
 @pytest.mark.usefixtures("undisturbed")

@@ -11,6 +11,7 @@ import kafka
 import pytest
 
 from tests.harness.broker import Broker, running_broker
+from tests.harness.error_codes import Code
 
 
 @pytest.fixture(scope="module")
@@ -131,4 +132,4 @@ def test_an_unknown_version_of_api_versions_is_answered_in_the_form_of_version_0
     with socket.create_connection((host, int(port)), timeout=30) as sock:
         sock.sendall(struct.pack(">ihhih", 10, 18, 77, 4711, -1))
         size, correlation, code, count, key = struct.unpack(">iihih", sock.recv(100)[:16])
-    assert (size, correlation, code, count, key) == (16, 4711, 35, 1, 18)
+    assert (size, correlation, code, count, key) == (16, 4711, Code.UNSUPPORTED_VERSION, 1, 18)

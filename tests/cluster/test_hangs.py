@@ -13,6 +13,7 @@ import pytest
 from logeion.wire.schema.topics import CreatableTopic, CreateTopicsRequest
 from tests.harness.actors import Actor
 from tests.harness.cluster import Cluster, running_cluster
+from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
 
@@ -39,7 +40,7 @@ def creates(cluster: Cluster, node: int, topic: str) -> bool:
     request = CreateTopicsRequest(topics=[wanted], timeout_ms=500)
     with contextlib.suppress(OSError):
         answer = ask(cluster.listener(node), CREATE_TOPICS, CREATE_TOPICS_VERSION, request, 0.7)
-        return answer.topics[0].error_code in (0, 36)
+        return answer.topics[0].error_code in (0, Code.TOPIC_ALREADY_EXISTS)
     return False
 
 

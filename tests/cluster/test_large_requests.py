@@ -10,6 +10,7 @@ import pytest
 from bench.large_requests import BY_NAME, ask, framed
 from logeion.wire.codec import decode_response
 from tests.harness.broker import Broker, running_broker
+from tests.harness.error_codes import Code
 from tests.harness.large_messages import filled, version_of
 from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
@@ -70,7 +71,9 @@ def test_a_large_fetch_is_answered_and_its_session_waits_for_a_record(broker: Br
         b"settle" in bytes(partition.records) for partition in response(client, "Fetch").responses[0].partitions
     ] == [True] * PARTITIONS
     client.socket.sendall(request("Fetch", "topics.partitions", PARTITIONS, fetch_offset=5))
-    assert {partition.error_code for partition in response(client, "Fetch").responses[0].partitions} == {1}
+    assert {partition.error_code for partition in response(client, "Fetch").responses[0].partitions} == {
+        Code.OFFSET_OUT_OF_RANGE
+    }
     client.socket.sendall(request("Fetch", "topics.partitions", PARTITIONS, fetch_offset=1, session_epoch=0))
     session = response(client, "Fetch").session_id
     client.socket.sendall(request("Fetch", "", 0, session_id=session, session_epoch=1, max_wait_ms=200_000))

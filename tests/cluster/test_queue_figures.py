@@ -16,6 +16,7 @@ from logeion.testing import broker
 from logeion.testing.clusters import Cluster
 from logeion.wire import apis
 from tests.harness.browser import address, running
+from tests.harness.error_codes import Code
 from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.restores import renumber
@@ -79,7 +80,11 @@ def test_a_node_that_does_not_lead_names_the_leader(nodes: Cluster, worker: Memb
         stray.get()
         answer = stray.get((0, 0, apis.ACK_ACCEPT))
     (result,) = answer.responses[0].partitions
-    assert (result.error_code, result.acknowledge_error_code, result.current_leader.leader_id) == (6, 6, leader)
+    assert (result.error_code, result.acknowledge_error_code, result.current_leader.leader_id) == (
+        Code.NOT_LEADER_OR_FOLLOWER,
+        Code.NOT_LEADER_OR_FOLLOWER,
+        leader,
+    )
     assert [endpoint.node_id for endpoint in answer.node_endpoints] == [leader]
 
 

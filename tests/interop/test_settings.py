@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from logeion.wire.apis import ConsumerGroupHeartbeatRequest, FindCoordinatorRequest, ListConfigResourcesRequest
+from tests.harness.error_codes import Code
 from tests.harness.peers import java
 from tests.interop.clients import Client, Record
 from tests.interop.conftest import need_java
@@ -253,7 +254,7 @@ def test_groups_and_client_metrics_have_settings_before_they_exist(admin: Admin)
 
     assert {(GROUP, group), (METRICS, metrics), (BROKER, admin.broker)} <= set(admin.listed([]))
     assert (METRICS, metrics) in admin.listed([], 0)
-    assert admin.ask(74, ListConfigResourcesRequest(resource_types=[3])).error_code == 35
+    assert admin.ask(74, ListConfigResourcesRequest(resource_types=[3])).error_code == Code.UNSUPPORTED_VERSION
     assert admin.alter(GROUP, group, ("consumer.session.timeout.ms", DELETE, None)) == 0
     assert admin.alter(METRICS, metrics, ("interval.ms", DELETE, None), ("metrics", DELETE, None)) == 0
     until(lambda: not {(GROUP, group), (METRICS, metrics)} & set(admin.listed([])))

@@ -13,12 +13,13 @@ from confluent_kafka import Consumer, TopicPartition
 from logeion.actors.transactions import records, states
 from logeion.wire import apis
 from logeion.wire.records import Record, build_batch
+from tests.harness.error_codes import Code
 from tests.harness.wire_client import ask
 from tests.interop.asking import NOT_YET, settled
 
 pytestmark = pytest.mark.second_tier
 
-CONCURRENT = 51
+CONCURRENT = Code.CONCURRENT_TRANSACTIONS
 # The versions of EndTxn before and with KIP-890.
 OLD, NEW = 3, 5
 
@@ -64,7 +65,9 @@ class Producer:
                 for result in sorted(results, key=lambda partition: partition.partition_index)
             ]
 
-        return patiently(codes, [[code] * len(partitions) for code in (*NOT_YET, CONCURRENT, 3)])
+        return patiently(
+            codes, [[code] * len(partitions) for code in (*NOT_YET, CONCURRENT, Code.UNKNOWN_TOPIC_OR_PARTITION)]
+        )
 
     def add_offsets(self) -> Any:
         request = apis.AddOffsetsToTxnRequest(self.name, self.id, self.epoch, "group")
@@ -79,7 +82,7 @@ class Producer:
             name=self.topic, partition_data=[apis.PartitionProduceData(partition, bytes(batch))]
         )
         request = apis.ProduceRequest(transactional_id=self.name, acks=-1, timeout_ms=10_000, topic_data=[data])
-        passing = (3, 6, 19, CONCURRENT)
+        passing = (Code.UNKNOWN_TOPIC_OR_PARTITION, Code.NOT_LEADER_OR_FOLLOWER, Code.NOT_ENOUGH_REPLICAS, CONCURRENT)
         return patiently(lambda: self.ask(0, version, request).responses[0].partition_responses[0].error_code, passing)
 
     def end(self, version: int, commit: bool = True) -> Any:
@@ -100,49 +103,98 @@ def producer(bootstrap: str, make_topic: Callable[..., str]) -> Producer:
 
 def test_an_unknown_id_or_another_producer_has_no_mapping(producer: Producer) -> None:
     producer.id += 1
-    assert (producer.add(0), producer.end(OLD), producer.end(NEW), producer.init(again=True)) == ([49], 49, 49, 90)
+    assert (producer.add(0), producer.end(OLD), producer.end(NEW), producer.init(again=True)) == (
+        [Code.INVALID_PRODUCER_ID_MAPPING],
+        Code.INVALID_PRODUCER_ID_MAPPING,
+        Code.INVALID_PRODUCER_ID_MAPPING,
+        Code.PRODUCER_FENCED,
+    )
     producer.name += "-unknown"
-    assert (producer.add(0), producer.add_offsets(), producer.end(OLD), producer.end(NEW)) == ([49], 49, 49, 49)
-    assert (producer.produce(0), producer.produce(0, 12), producer.described().error_code) == (49, 49, 105)
+    assert (producer.add(0), producer.add_offsets(), producer.end(OLD), producer.end(NEW)) == (
+        [Code.INVALID_PRODUCER_ID_MAPPING],
+        Code.INVALID_PRODUCER_ID_MAPPING,
+        Code.INVALID_PRODUCER_ID_MAPPING,
+        Code.INVALID_PRODUCER_ID_MAPPING,
+    )
+    assert (producer.produce(0), producer.produce(0, 12), producer.described().error_code) == (
+        Code.INVALID_PRODUCER_ID_MAPPING,
+        Code.INVALID_PRODUCER_ID_MAPPING,
+        Code.TRANSACTIONAL_ID_NOT_FOUND,
+    )
 
 
 def test_a_bad_time_out_and_an_empty_id_are_refused(producer: Producer) -> None:
-    assert (producer.init(0), producer.init(900_001)) == (50, 50)
+    assert (producer.init(0), producer.init(900_001)) == (
+        Code.INVALID_TRANSACTION_TIMEOUT,
+        Code.INVALID_TRANSACTION_TIMEOUT,
+    )
     producer.name = ""
-    assert (producer.init(), producer.add(0), producer.end(OLD)) == (42, [42], 42)
+    assert (producer.init(), producer.add(0), producer.end(OLD)) == (
+        Code.INVALID_REQUEST,
+        [Code.INVALID_REQUEST],
+        Code.INVALID_REQUEST,
+    )
 
 
 @pytest.mark.parametrize("epoch", [0, 9])
 def test_a_wrong_epoch_is_fenced_with_the_code_that_the_version_knows(producer: Producer, epoch: int) -> None:
     assert (producer.init(), producer.epoch) == (0, 1)
     producer.epoch = epoch
-    assert (producer.add(0), producer.add_offsets(), producer.end(OLD), producer.end(NEW)) == ([90], 90, 90, 90)
-    assert (producer.add(0, version=1), producer.end(1)) == ([47], 47)
-    assert (producer.init(again=True), producer.init(again=True, version=3)) == (90, 47)
-    assert (producer.produce(0), producer.produce(0, 12)) == (47, 47)
+    assert (producer.add(0), producer.add_offsets(), producer.end(OLD), producer.end(NEW)) == (
+        [Code.PRODUCER_FENCED],
+        Code.PRODUCER_FENCED,
+        Code.PRODUCER_FENCED,
+        Code.PRODUCER_FENCED,
+    )
+    assert (producer.add(0, version=1), producer.end(1)) == ([Code.INVALID_PRODUCER_EPOCH], Code.INVALID_PRODUCER_EPOCH)
+    assert (producer.init(again=True), producer.init(again=True, version=3)) == (
+        Code.PRODUCER_FENCED,
+        Code.INVALID_PRODUCER_EPOCH,
+    )
+    assert (producer.produce(0), producer.produce(0, 12)) == (Code.INVALID_PRODUCER_EPOCH, Code.INVALID_PRODUCER_EPOCH)
 
 
 def test_a_partition_that_was_not_added_takes_no_batch(producer: Producer) -> None:
-    assert (producer.add(0), producer.add(1, 2)) == ([0], [55, 3])
-    assert (producer.produce(0), producer.produce(1), producer.produce(1, 11)) == (0, 48, 120)
+    assert (producer.add(0), producer.add(1, 2)) == (
+        [0],
+        [Code.OPERATION_NOT_ATTEMPTED, Code.UNKNOWN_TOPIC_OR_PARTITION],
+    )
+    assert (producer.produce(0), producer.produce(1), producer.produce(1, 11)) == (
+        0,
+        Code.INVALID_TXN_STATE,
+        Code.TRANSACTION_ABORTABLE,
+    )
     assert (producer.end(OLD, False), producer.outcome()) == (0, "CompleteAbort")
-    assert producer.produce(0, sequence=1) == 48
+    assert producer.produce(0, sequence=1) == Code.INVALID_TXN_STATE
 
 
 def test_without_a_transaction_only_the_new_protocol_can_abort(producer: Producer) -> None:
-    assert (producer.end(OLD), producer.end(OLD, False), producer.end(NEW)) == (48, 48, 48)
+    assert (producer.end(OLD), producer.end(OLD, False), producer.end(NEW)) == (
+        Code.INVALID_TXN_STATE,
+        Code.INVALID_TXN_STATE,
+        Code.INVALID_TXN_STATE,
+    )
     assert (producer.end(NEW, False), producer.epoch) == (0, 1)
 
 
 def test_each_transaction_of_the_new_protocol_has_its_own_epoch(producer: Producer) -> None:
     assert (producer.produce(0, 12), producer.end(NEW), producer.outcome()) == (0, 0, "CompleteCommit")
     producer.epoch -= 1
-    assert (producer.produce(0, 12, 1), producer.end(NEW, False), producer.end(NEW), producer.epoch) == (47, 48, 0, 1)
+    assert (producer.produce(0, 12, 1), producer.end(NEW, False), producer.end(NEW), producer.epoch) == (
+        Code.INVALID_PRODUCER_EPOCH,
+        Code.INVALID_TXN_STATE,
+        0,
+        1,
+    )
 
 
 def test_a_commit_after_the_time_out_fails(producer: Producer) -> None:
     assert (producer.init(1), producer.add(0), producer.outcome()) == (0, [0], "CompleteAbort")
-    assert (producer.end(OLD), producer.end(NEW), producer.produce(0)) == (90, 48, 47)
+    assert (producer.end(OLD), producer.end(NEW), producer.produce(0)) == (
+        Code.PRODUCER_FENCED,
+        Code.INVALID_TXN_STATE,
+        Code.INVALID_PRODUCER_EPOCH,
+    )
     assert (producer.init(again=True), producer.add(0), producer.end(OLD)) == (0, [0], 0)
 
 
@@ -177,7 +229,10 @@ def test_transactions_are_described_and_filtered(producer: Producer) -> None:
     assert not listed(state_filters=["Empty"]) and not listed(producer_id_filters=[producer.id + 1])
     assert not listed(duration_filter=600_000) and not listed(transactional_id_pattern="interop")
     assert producer.ask(66, 2, apis.ListTransactionsRequest(state_filters=["Odd"])).unknown_state_filters == ["Odd"]
-    assert producer.ask(66, 2, apis.ListTransactionsRequest(transactional_id_pattern="(")).error_code == 128
+    assert (
+        producer.ask(66, 2, apis.ListTransactionsRequest(transactional_id_pattern="(")).error_code
+        == Code.INVALID_REGULAR_EXPRESSION
+    )
 
 
 def test_an_operators_marker_needs_the_producers_epoch(producer: Producer) -> None:
@@ -188,7 +243,7 @@ def test_an_operators_marker_needs_the_producers_epoch(producer: Producer) -> No
         return producer.ask(27, 1, apis.WriteTxnMarkersRequest([marker])).markers[0].topics[0].partitions[0].error_code
 
     assert (producer.init(), producer.produce(0, 12)) == (0, 0)
-    assert (abort(0), abort(1, 2), abort(1)) == (47, 3, 0)
+    assert (abort(0), abort(1, 2), abort(1)) == (Code.INVALID_PRODUCER_EPOCH, Code.UNKNOWN_TOPIC_OR_PARTITION, 0)
 
 
 def test_the_log_has_each_state_in_kafkas_format(producer: Producer) -> None:

@@ -12,6 +12,7 @@ from logeion.wire.errors import (
     InvalidUpdateVersionError,
     NotEnoughReplicasError,
 )
+from tests.harness.error_codes import Code
 from tests.sim.stage import Stage
 from tests.sim.world.nodes import NodeProcess
 
@@ -217,7 +218,7 @@ def test_a_leader_that_is_cut_off_acknowledges_nothing_to_acks_all() -> None:
     stage.calm()
     assert stage.truth.end == 4, "what the zombie took is gone"
     stale = proposal(stage, [zombie.host], leader_epoch=0, node=zombie.host)
-    assert refused(stage, stale) in (FencedLeaderEpochError.code, 77)
+    assert refused(stage, stale) in (FencedLeaderEpochError.code, Code.STALE_BROKER_EPOCH)
 
 
 def test_a_clock_that_jumps_shrinks_nothing() -> None:

@@ -8,6 +8,7 @@ from logeion.testing.answers import FETCH, METADATA, PRODUCE, refusal, refused_m
 from logeion.wire import apis
 from logeion.wire.codec import decode_response, parse_header
 from logeion.wire.fields import Struct
+from tests.harness.error_codes import Code
 from tests.wire.samples import frame, full_message
 
 CODE = 16  # NOT_COORDINATOR
@@ -54,7 +55,10 @@ def test_a_refused_fetch_names_the_partitions_that_were_asked_for() -> None:
     assert decoded.error_code == 0
     (topic,) = decoded.responses
     assert topic.topic == "a"
-    assert [(p.partition_index, p.error_code, p.high_watermark) for p in topic.partitions] == [(3, 6, -1), (5, 6, -1)]
+    assert [(p.partition_index, p.error_code, p.high_watermark) for p in topic.partitions] == [
+        (3, Code.NOT_LEADER_OR_FOLLOWER, -1),
+        (5, Code.NOT_LEADER_OR_FOLLOWER, -1),
+    ]
 
 
 def test_a_fetch_of_nothing_is_not_refused_but_an_error_of_its_session_is_said_of_the_whole() -> None:
@@ -65,7 +69,7 @@ def test_a_fetch_of_nothing_is_not_refused_but_an_error_of_its_session_is_said_o
     assert answer is not None
     _, decoded = decode_response(FETCH, 12, answer[4:])
     assert isinstance(decoded, apis.FetchResponse)
-    assert (decoded.error_code, decoded.responses) == (70, [])
+    assert (decoded.error_code, decoded.responses) == (Code.FETCH_SESSION_ID_NOT_FOUND, [])
 
 
 def test_refused_metadata_keeps_the_brokers() -> None:
@@ -78,7 +82,9 @@ def test_refused_metadata_keeps_the_brokers() -> None:
     _, decoded = decode_response(METADATA, 9, refused_metadata(parse_header(asked), told, 5)[4:])
     assert isinstance(decoded, apis.MetadataResponse)
     assert [broker.port for broker in decoded.brokers] == [9092]
-    assert [(topic.name, topic.error_code, topic.partitions) for topic in decoded.topics] == [("a", 5, [])]
+    assert [(topic.name, topic.error_code, topic.partitions) for topic in decoded.topics] == [
+        ("a", Code.LEADER_NOT_AVAILABLE, [])
+    ]
 
 
 @pytest.mark.parametrize(("acks", "silent"), [(0, True), (1, False), (-1, False)])

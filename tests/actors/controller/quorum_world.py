@@ -29,6 +29,7 @@ from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import ClusterSection, Config, ControllerSection, StorageSection
 from logeion.wire.errors import DuplicateVoterError, VoterNotFoundError
 from tests.harness import async_polling, waiting_clock
+from tests.harness.error_codes import Code
 
 SECRET = b"correct horse battery staple"
 # Several hosts share this process's one loop, and this machine its cores with others.
@@ -289,7 +290,7 @@ async def ids_in_the_end(follower: Follower) -> int:
         try:
             return await ids(follower)
         except RefusedError as refused:
-            if refused.code != 7:
+            if refused.code != Code.REQUEST_TIMED_OUT:
                 raise
 
 

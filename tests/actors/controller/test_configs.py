@@ -8,6 +8,7 @@ from logeion.actors import messages as m
 from logeion.actors.metadata.features import SETTINGS, SUPPORTED
 from logeion.actors.metadata.image import METADATA_VERSION, MetadataImage
 from tests.actors.controller.controller_world import World, refused
+from tests.harness.error_codes import Code
 
 FIRST = {METADATA_VERSION: SUPPORTED[METADATA_VERSION]}
 MIN_ISR, UNCLEAN = "min.insync.replicas", "unclean.leader.election.enable"
@@ -65,40 +66,40 @@ def test_the_least_isr_of_all_brokers_counts_for_topics_without_their_own_and_en
 @pytest.mark.parametrize(
     ("resource", "name", "key", "value", "code"),
     [
-        ("broker", "", "num.partitions", "3", 42),
-        ("broker", "1", "no.such.key", "3", 42),
-        ("broker", "", "message.max.bytes", "-1", 42),
-        ("broker", "", "num.io.threads", "16", 42),
+        ("broker", "", "num.partitions", "3", Code.INVALID_REQUEST),
+        ("broker", "1", "no.such.key", "3", Code.INVALID_REQUEST),
+        ("broker", "", "message.max.bytes", "-1", Code.INVALID_REQUEST),
+        ("broker", "", "num.io.threads", "16", Code.INVALID_REQUEST),
         ("broker", "", "no.such.key", None, 0),
         ("topic", "t", "no.such.key", None, 0),
-        ("topic", "t", "no.such.key", "1", 40),
-        ("topic", "t", "remote.storage.enable", "true", 40),
+        ("topic", "t", "no.such.key", "1", Code.INVALID_CONFIG),
+        ("topic", "t", "remote.storage.enable", "true", Code.INVALID_CONFIG),
         ("topic", "t", "remote.storage.enable", "false", 0),
         ("topic", "t", "local.retention.ms", "1000", 0),
         ("group", "g", "consumer.session.timeout.ms", "50000", 0),
-        ("group", "g", "consumer.session.timeout.ms", "44999", 40),
-        ("group", "g", "consumer.heartbeat.interval.ms", "4999", 40),
-        ("group", "g", "consumer.heartbeat.interval.ms", "15001", 40),
+        ("group", "g", "consumer.session.timeout.ms", "44999", Code.INVALID_CONFIG),
+        ("group", "g", "consumer.heartbeat.interval.ms", "4999", Code.INVALID_CONFIG),
+        ("group", "g", "consumer.heartbeat.interval.ms", "15001", Code.INVALID_CONFIG),
         ("group", "g", "share.isolation.level", "read_committed", 0),
-        ("group", "g", "streams.num.standby.replicas", "1", 40),
-        ("group", "g", "no.such.key", "1", 40),
+        ("group", "g", "streams.num.standby.replicas", "1", Code.INVALID_CONFIG),
+        ("group", "g", "no.such.key", "1", Code.INVALID_CONFIG),
         ("group", "g", "no.such.key", None, 0),
-        ("group", "", "consumer.session.timeout.ms", "50000", 42),
+        ("group", "", "consumer.session.timeout.ms", "50000", Code.INVALID_REQUEST),
         ("client-metrics", "all", "interval.ms", "60000", 0),
-        ("client-metrics", "all", "interval.ms", "99", 42),
+        ("client-metrics", "all", "interval.ms", "99", Code.INVALID_REQUEST),
         ("client-metrics", "all", "match", "client_id=app-.*,client_source_port=1", 0),
-        ("client-metrics", "all", "match", "client_id=[", 40),
-        ("client-metrics", "all", "match", "colour=red", 40),
-        ("client-metrics", "all", "no.such.key", "1", 42),
-        ("client-metrics", "", "interval.ms", "60000", 42),
-        ("client-quotas", "x", "rate", "1", 42),
+        ("client-metrics", "all", "match", "client_id=[", Code.INVALID_CONFIG),
+        ("client-metrics", "all", "match", "colour=red", Code.INVALID_CONFIG),
+        ("client-metrics", "all", "no.such.key", "1", Code.INVALID_REQUEST),
+        ("client-metrics", "", "interval.ms", "60000", Code.INVALID_REQUEST),
+        ("client-quotas", "x", "rate", "1", Code.INVALID_REQUEST),
         ("broker-logger", "1", "root", "DEBUG", 0),
-        ("broker-logger", "1", "root", "debug", 40),
-        ("broker-logger", "1", "root", " DEBUG", 40),
-        ("broker-logger", "1", "no.such", "DEBUG", 40),
-        ("broker-logger", "1", "no.such", None, 40),
-        ("broker-logger", "2", "root", "DEBUG", 42),
-        ("broker-logger", "", "root", "DEBUG", 42),
+        ("broker-logger", "1", "root", "debug", Code.INVALID_CONFIG),
+        ("broker-logger", "1", "root", " DEBUG", Code.INVALID_CONFIG),
+        ("broker-logger", "1", "no.such", "DEBUG", Code.INVALID_CONFIG),
+        ("broker-logger", "1", "no.such", None, Code.INVALID_CONFIG),
+        ("broker-logger", "2", "root", "DEBUG", Code.INVALID_REQUEST),
+        ("broker-logger", "", "root", "DEBUG", Code.INVALID_REQUEST),
     ],
 )
 def test_each_kind_of_resource_takes_what_kafka_takes(
@@ -143,7 +144,7 @@ def test_what_an_older_node_would_not_obey_waits_until_it_is_upgraded(
     if resource == "topic":
         wanted = [m.TopicToCreate(name="new", partitions=1, replication_factor=1, configs={key: value})]
         created = world.ask(m.CreateTopics(topics=wanted))
-        assert isinstance(created, m.TopicsChanged) and created.results[0].code == 40
+        assert isinstance(created, m.TopicsChanged) and created.results[0].code == Code.INVALID_CONFIG
     world.register(2)
     assert alter(world, resource, name, (key, value)) == 0
     assert world.image.features[SETTINGS] == 1

@@ -6,6 +6,7 @@ import pytest
 
 from logeion.actors import messages as m
 from tests.actors.controller.controller_world import World, refused
+from tests.harness.error_codes import Code
 
 # Who is elected
 
@@ -209,10 +210,16 @@ def moved_off() -> World:
 
 def test_the_preferred_leader_is_elected_on_request() -> None:
     world = moved_off()
-    assert elect(world, ("t", 0)) == [80]
+    assert elect(world, ("t", 0)) == [Code.PREFERRED_LEADER_NOT_AVAILABLE]
     world.propose([1, 2, 3])
     epoch = world.state().leader_epoch
-    assert elect(world, ("t", 0), ("t", 0), ("t", 1), ("t", 9), ("no", 0)) == [0, 84, 84, 3, 3]
+    assert elect(world, ("t", 0), ("t", 0), ("t", 1), ("t", 9), ("no", 0)) == [
+        0,
+        Code.ELECTION_NOT_NEEDED,
+        Code.ELECTION_NOT_NEEDED,
+        Code.UNKNOWN_TOPIC_OR_PARTITION,
+        Code.UNKNOWN_TOPIC_OR_PARTITION,
+    ]
     assert (world.state().leader, world.state().leader_epoch) == (1, epoch + 1)
 
 
@@ -227,12 +234,12 @@ def test_asked_for_all_only_those_that_need_it_are_answered_for() -> None:
 def test_an_unclean_election_on_request_needs_no_setting_but_a_partition_without_leader(world: World) -> None:
     world.topic("t", [1, 2, 3])
     world.propose([1])
-    assert elect(world, ("t", 0), unclean=True) == [84]
+    assert elect(world, ("t", 0), unclean=True) == [Code.ELECTION_NOT_NEEDED]
     world.kill(1)
     assert elect(world, ("t", 0), unclean=True) == [0]
     assert world.shown() == (2, [2], []) and world.state().recovering
     world.kill(2, 3)
-    assert elect(world, ("t", 0), unclean=True) == [83]
+    assert elect(world, ("t", 0), unclean=True) == [Code.ELIGIBLE_LEADERS_NOT_AVAILABLE]
 
 
 def test_an_unclean_election_passes_over_a_log_that_is_lost(world: World) -> None:

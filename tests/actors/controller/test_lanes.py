@@ -19,6 +19,7 @@ from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages.quorum import Resign, Restarted
 from tests.actors.controller.quorum_world import Quorum, as_actor, change, ids, ids_in_the_end, quorum, run, until
 from tests.harness import waiting_clock
+from tests.harness.error_codes import Code
 
 pytestmark = pytest.mark.plain_build
 
@@ -129,7 +130,7 @@ async def test_a_request_under_way_when_the_leader_dies_is_answered(world: Quoru
     old.kill()
     with pytest.raises(RefusedError) as refused:
         await asking
-    assert refused.value.code == 7, "nobody can tell whether it was done"
+    assert refused.value.code == Code.REQUEST_TIMED_OUT, "nobody can tell whether it was done"
     assert await ids(follower) > 0
 
 
@@ -147,11 +148,11 @@ def test_without_a_majority_everybody_is_refused_in_time(tmp_path: Path, monkeyp
             asking = asyncio.create_task(ids(follower))
             with pytest.raises(RefusedError) as refused:
                 await asking
-            assert refused.value.code == 7, "it may be on the leader's disk"
+            assert refused.value.code == Code.REQUEST_TIMED_OUT, "it may be on the leader's disk"
             await until(lambda: not shell.member.decides, what="check-quorum")
             with pytest.raises(RefusedError) as refused:
                 await ids(follower)
-            assert refused.value.code == 41
+            assert refused.value.code == Code.NOT_CONTROLLER
             assert follower.leader == -1
             before = follower.applied
             for other in world.others(old):
@@ -312,7 +313,7 @@ async def test_a_voter_is_added_and_another_removed(world: Quorum) -> None:
     assert isinstance(await follower.ask(m.ChangeVoters(add=4)), m.Recorded)
     with pytest.raises(RefusedError) as refused:
         await follower.ask(m.ChangeVoters(add=4))
-    assert refused.value.code == 126
+    assert refused.value.code == Code.DUPLICATE_VOTER
     described = await follower.ask(m.DescribeQuorum())
     assert [voter.voter for voter in described.voters] == [1, 2, 3, 4]
     shell = observer.shell
@@ -478,7 +479,7 @@ def test_a_full_disk_refuses_and_is_used_again_once_there_is_room(
             for _ in range(3):
                 with pytest.raises(RefusedError) as refused:
                     await ids(follower)
-                assert refused.value.code == 56
+                assert refused.value.code == Code.KAFKA_STORAGE_ERROR
             late = await host.follow()
             full = False
             shell = host.shell

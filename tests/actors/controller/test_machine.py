@@ -13,6 +13,7 @@ from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, PartitionChanged
 from tests.actors.controller.controller_world import refused
+from tests.harness.error_codes import Code
 
 
 class Cluster:
@@ -93,7 +94,7 @@ def test_counts_of_minus_one_mean_the_defaults() -> None:
 def test_names_that_cannot_be_are_refused(cluster: Cluster, name: str) -> None:
     assert cluster.create("a.b" if name == "a_b" else "a_b").code == 0
     result = cluster.create(name)
-    assert result.code == 17
+    assert result.code == Code.INVALID_TOPIC_EXCEPTION
     assert result.reason
 
 
@@ -102,7 +103,7 @@ def test_names_that_differ_only_in_case_need_a_disk_that_tells_them_apart(ignore
     cluster = Cluster(1, Defaults(ignores_case=ignores_case))
     assert cluster.create("orders").code == 0
     result = cluster.create("Orders")
-    assert result.code == (17 if ignores_case else 0)
+    assert result.code == (Code.INVALID_TOPIC_EXCEPTION if ignores_case else 0)
     assert ("this disk ignores case" in (result.reason or "")) == ignores_case
 
 
@@ -116,9 +117,9 @@ def test_internal_topics_are_made_by_us_alone_and_closed_to_changes(cluster: Clu
     assert result.code == 0
     topic = cluster.image.topic("__consumer_offsets")
     assert topic is not None and topic.internal
-    assert cluster.change(m.DeleteTopics(names=["__consumer_offsets"]))[0].code == 17
+    assert cluster.change(m.DeleteTopics(names=["__consumer_offsets"]))[0].code == Code.INVALID_TOPIC_EXCEPTION
     grow = m.CreatePartitions(topics=[m.GrowTopic(name="__consumer_offsets", count=9)])
-    assert cluster.change(grow)[0].code == 17
+    assert cluster.change(grow)[0].code == Code.INVALID_TOPIC_EXCEPTION
     assert refused(cluster.alter("__consumer_offsets", ("retention.ms", "set", "1"))) == 17
 
 
@@ -137,7 +138,9 @@ def test_nodes_that_are_away_count_for_the_replication_factor_that_nobody_gave(i
     assert state is not None and (state.isr, state.leader) == ([1], 1)
 
 
-@pytest.mark.parametrize(("internal", "code"), [(True, 15), (False, 8)])
+@pytest.mark.parametrize(
+    ("internal", "code"), [(True, Code.COORDINATOR_NOT_AVAILABLE), (False, Code.BROKER_NOT_AVAILABLE)]
+)
 def test_a_new_topic_waits_for_all_its_replicas_while_the_cluster_starts_but_not_for_ever(
     internal: bool, code: int
 ) -> None:
@@ -169,19 +172,19 @@ def test_where_one_node_is_all_there_is_nothing_waits() -> None:
 @pytest.mark.parametrize(
     ("wanted", "code"),
     [
-        ({"partitions": 0}, 37),
-        ({"partitions": -2}, 37),
-        ({"partitions": 10_000}, 37),
-        ({"replication_factor": 0}, 38),
-        ({"replication_factor": 4}, 38),
-        ({"configs": {"retention.msx": "1"}}, 40),
-        ({"configs": {"retention.ms": "soon"}}, 40),
-        ({"configs": {"retention.ms": None}}, 40),
-        ({"assignments": {0: [1], 2: [2]}}, 39),
-        ({"assignments": {0: [1], 1: [1, 2]}}, 39),
-        ({"assignments": {0: [1, 1]}}, 39),
-        ({"assignments": {0: []}}, 39),
-        ({"assignments": {0: [9]}}, 39),
+        ({"partitions": 0}, Code.INVALID_PARTITIONS),
+        ({"partitions": -2}, Code.INVALID_PARTITIONS),
+        ({"partitions": 10_000}, Code.INVALID_PARTITIONS),
+        ({"replication_factor": 0}, Code.INVALID_REPLICATION_FACTOR),
+        ({"replication_factor": 4}, Code.INVALID_REPLICATION_FACTOR),
+        ({"configs": {"retention.msx": "1"}}, Code.INVALID_CONFIG),
+        ({"configs": {"retention.ms": "soon"}}, Code.INVALID_CONFIG),
+        ({"configs": {"retention.ms": None}}, Code.INVALID_CONFIG),
+        ({"assignments": {0: [1], 2: [2]}}, Code.INVALID_REPLICA_ASSIGNMENT),
+        ({"assignments": {0: [1], 1: [1, 2]}}, Code.INVALID_REPLICA_ASSIGNMENT),
+        ({"assignments": {0: [1, 1]}}, Code.INVALID_REPLICA_ASSIGNMENT),
+        ({"assignments": {0: []}}, Code.INVALID_REPLICA_ASSIGNMENT),
+        ({"assignments": {0: [9]}}, Code.INVALID_REPLICA_ASSIGNMENT),
     ],
 )
 def test_what_cannot_be_created_is_refused_with_kafka_s_code(wanted: dict[str, object], code: int) -> None:
@@ -202,7 +205,7 @@ def test_an_assignment_by_hand_is_followed() -> None:
 
 def test_a_name_is_taken_until_its_topic_is_deleted_and_ids_are_never_used_again(cluster: Cluster) -> None:
     first = cluster.create("orders", configs={"retention.ms": "1"})
-    assert cluster.create("orders").code == 36
+    assert cluster.create("orders").code == Code.TOPIC_ALREADY_EXISTS
     assert cluster.change(m.DeleteTopics(topic_ids=[first.topic_id]))[0].name == "orders"
     second = cluster.create("orders")
     assert second.code == 0 and second.topic_id != first.topic_id
@@ -211,19 +214,24 @@ def test_a_name_is_taken_until_its_topic_is_deleted_and_ids_are_never_used_again
 
 def test_one_refused_topic_does_not_stop_the_others(cluster: Cluster) -> None:
     wanted = [m.TopicToCreate(name=name) for name in ("a", "a", "b c", "d")]
-    assert [result.code for result in cluster.change(m.CreateTopics(topics=wanted))] == [0, 36, 17, 0]
+    assert [result.code for result in cluster.change(m.CreateTopics(topics=wanted))] == [
+        0,
+        Code.TOPIC_ALREADY_EXISTS,
+        Code.INVALID_TOPIC_EXCEPTION,
+        0,
+    ]
 
 
 def test_unknown_topics_cannot_be_deleted(cluster: Cluster) -> None:
     results = cluster.change(m.DeleteTopics(names=["nothing"], topic_ids=["f" * 32]))
-    assert [result.code for result in results] == [3, 100]
+    assert [result.code for result in results] == [Code.UNKNOWN_TOPIC_OR_PARTITION, Code.UNKNOWN_TOPIC_ID]
 
 
 def test_validating_changes_nothing_but_answers_the_same(cluster: Cluster) -> None:
     before = len(cluster.log)
     wanted = [m.TopicToCreate(name="orders", partitions=2), m.TopicToCreate(name="a b")]
     results = cluster.change(m.CreateTopics(topics=wanted, validate_only=True))
-    assert [(result.code, result.partitions) for result in results] == [(0, 2), (17, -1)]
+    assert [(result.code, result.partitions) for result in results] == [(0, 2), (Code.INVALID_TOPIC_EXCEPTION, -1)]
     assert len(cluster.log) == before
 
 
@@ -234,12 +242,15 @@ def test_a_topic_grows_and_never_shrinks(cluster: Cluster) -> None:
         wanted = m.GrowTopic(name="orders", count=count, **more)  # type: ignore[arg-type]
         return cluster.change(m.CreatePartitions(topics=[wanted]))[0].code
 
-    assert [grow(2), grow(1), grow(5)] == [37, 37, 0]
+    assert [grow(2), grow(1), grow(5)] == [Code.INVALID_PARTITIONS, Code.INVALID_PARTITIONS, 0]
     topic = cluster.image.topic("orders")
     assert topic is not None and sorted(topic.partitions) == [0, 1, 2, 3, 4]
-    assert grow(6, assignments=[[1], [1]]) == 39
+    assert grow(6, assignments=[[1], [1]]) == Code.INVALID_REPLICA_ASSIGNMENT
     assert grow(6, assignments=[[1]]) == 0
-    assert cluster.change(m.CreatePartitions(topics=[m.GrowTopic(name="no", count=2)]))[0].code == 3
+    assert (
+        cluster.change(m.CreatePartitions(topics=[m.GrowTopic(name="no", count=2)]))[0].code
+        == Code.UNKNOWN_TOPIC_OR_PARTITION
+    )
 
 
 def test_leaders_go_round_the_brokers_and_followers_are_spread() -> None:
@@ -283,11 +294,11 @@ def test_a_validating_alter_changes_nothing(cluster: Cluster) -> None:
 @pytest.mark.parametrize(
     ("change", "code"),
     [
-        (("retention.msx", "set", "1"), 40),
-        (("retention.ms", "append", "1"), 40),
-        (("retention.ms", "set", None), 42),
-        (("retention.msx", "append", "1"), 40),
-        (("min.compaction.lag.ms", "set", "6"), 40),
+        (("retention.msx", "set", "1"), Code.INVALID_CONFIG),
+        (("retention.ms", "append", "1"), Code.INVALID_CONFIG),
+        (("retention.ms", "set", None), Code.INVALID_REQUEST),
+        (("retention.msx", "append", "1"), Code.INVALID_CONFIG),
+        (("min.compaction.lag.ms", "set", "6"), Code.INVALID_CONFIG),
     ],
 )
 def test_changes_that_make_no_sense_are_refused(

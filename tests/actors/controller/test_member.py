@@ -29,6 +29,7 @@ from logeion.actors.messages.quorum import (
 from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import BrokerRegistered, MetadataImage, MetadataRecord, ProducerIdsReserved
 from logeion.wire.errors import DuplicateVoterError, RequestTimedOutError, VoterNotFoundError
+from tests.harness.error_codes import Code
 from tests.harness.metadata_records import broker_record
 
 VOTERS = (1, 2, 3)
@@ -191,7 +192,7 @@ def test_a_leader_that_is_replaced_says_that_it_does_not_know(net: Net) -> None:
     net.cut = {old}
     [ticket] = net.ask(old, ids())
     net.pass_time(3.0)
-    assert refused(net.answers[ticket]) == 7
+    assert refused(net.answers[ticket]) == Code.REQUEST_TIMED_OUT
     assert not net.members[old].decides
     net.cut = set()
     new = net.lead()
@@ -212,7 +213,7 @@ def test_what_is_asked_without_a_leader_is_refused_in_time_and_surely_not_done(n
     net.pass_time(module.LEADERLESS_S - 0.5)
     assert ticket not in net.answers
     net.pass_time(1.0)
-    assert refused(net.answers[ticket]) == 41
+    assert refused(net.answers[ticket]) == Code.NOT_CONTROLLER
 
 
 def test_a_follower_relays_once(net: Net) -> None:
@@ -221,7 +222,7 @@ def test_a_follower_relays_once(net: Net) -> None:
     [ticket] = net.ask(other, ids())
     assert [(relay.to, relay.ticket) for relay in net.relays] == [(leader, ticket)]
     [hop] = net.ask(third, ids(), relayed=True)
-    assert refused(net.answers[hop]) == 41, "it came from a voter that takes us for the leader"
+    assert refused(net.answers[hop]) == Code.NOT_CONTROLLER, "it came from a voter that takes us for the leader"
     net.step(other, NotRelayed(ticket))
     assert ticket not in net.answers
     net.pass_time(0.1)
@@ -237,7 +238,7 @@ def test_a_relayed_question_is_given_up_when_another_one_leads(net: Net) -> None
     [ticket] = net.ask(other, ids())
     net.cut = {old}
     net.pass_time(3.0)
-    assert refused(net.answers[ticket]) == 7
+    assert refused(net.answers[ticket]) == Code.REQUEST_TIMED_OUT
 
 
 def test_what_is_too_large_for_an_entry_changes_nothing(net: Net, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -255,7 +256,7 @@ def test_what_is_too_large_for_an_entry_changes_nothing(net: Net, monkeypatch: p
     net.settle()
     first, large, second, register = (net.answers[ticket] for ticket in before)
     assert first == m.ProducerIdsAllocated(first=0, count=1000)
-    assert refused(large) == 44
+    assert refused(large) == Code.POLICY_VIOLATION
     assert second == m.ProducerIdsAllocated(first=1000, count=1000)
     assert isinstance(register, m.NodeRegistered)
     image = net.members[leader].image
@@ -287,9 +288,9 @@ def test_a_change_of_voters_that_comes_to_nothing_is_said(net: Net) -> None:
     leader = net.lead()
     [change] = net.ask(leader, m.ChangeVoters(add=9))
     [second] = net.ask(leader, m.ChangeVoters(remove=1))
-    assert refused(net.answers[second]) == 7, "one at a time"
+    assert refused(net.answers[second]) == Code.REQUEST_TIMED_OUT, "one at a time"
     net.pass_time(RaftSettings().join_s + 1)
-    assert refused(net.answers[change]) == 7
+    assert refused(net.answers[change]) == Code.REQUEST_TIMED_OUT
     both, none = net.ask(leader, m.ChangeVoters(add=1, remove=2), m.ChangeVoters())
     net.settle()
     assert refused(net.answers[both]) == refused(net.answers[none]) == 44
@@ -322,7 +323,7 @@ def test_who_leads_is_told_only_under_a_lease(net: Net) -> None:
         net.settle()
         assert late not in net.answers
         net.pass_time(6.0)
-        assert refused(net.answers[late]) == 41
+        assert refused(net.answers[late]) == Code.NOT_CONTROLLER
 
 
 def test_a_leader_whose_round_trips_outlast_the_lease_refuses_its_reads_in_the_end(net: Net) -> None:
@@ -332,7 +333,7 @@ def test_a_leader_whose_round_trips_outlast_the_lease_refuses_its_reads_in_the_e
     net.pass_time(4.0)
     assert read not in net.answers
     net.pass_time(2.0)
-    assert net.members[leader].decides and refused(net.answers[read]) == 41
+    assert net.members[leader].decides and refused(net.answers[read]) == Code.NOT_CONTROLLER
 
 
 def test_an_observer_learns_in_order_and_never_goes_back(net: Net) -> None:

@@ -10,6 +10,7 @@ from logeion.actors import messages as m
 from logeion.actors.controller.placement import place
 from logeion.actors.controller.reassignments import elect
 from tests.actors.controller.controller_world import World
+from tests.harness.error_codes import Code
 
 
 def reassign(
@@ -71,14 +72,14 @@ def test_a_smaller_set_waits_for_those_that_are_behind(world: World) -> None:
 
 
 def test_a_reassignment_is_cancelled(world: World) -> None:
-    assert reassign(world, None) == 85
+    assert reassign(world, None) == Code.NO_REASSIGNMENT_IN_PROGRESS
     reassign(world, [4, 5, 1])
     world.propose([1, 2, 3, 4])
     assert reassign(world, None) == 0
     state = world.state()
     assert sorted(state.replicas) == [1, 2, 3] and sorted(state.isr) == [1, 2, 3]
     assert not state.adding and not state.removing and state.leader == 1
-    assert reassign(world, None) == 85
+    assert reassign(world, None) == Code.NO_REASSIGNMENT_IN_PROGRESS
 
 
 def test_a_reassignment_is_replaced_by_another(world: World) -> None:
@@ -104,14 +105,22 @@ def test_the_last_in_sync_is_not_cancelled_away(world: World) -> None:
     world.propose([1, 2], topic="u")
     world.kill(1)
     assert world.shown(topic="u") == (2, [2], [])
-    assert reassign(world, None, topic="u") == 39
+    assert reassign(world, None, topic="u") == Code.INVALID_REPLICA_ASSIGNMENT
     world.configure("u", "unclean.leader.election.enable", "true")
     assert reassign(world, None, topic="u") == 0
     assert world.shown(topic="u") == (-1, [], [])
 
 
 @pytest.mark.parametrize(
-    ("replicas", "code"), [([], 39), ([1, 1], 39), ([1, 9], 39), ([-1], 39), ([1, 2], 38), ([1, 2, 3, 4], 38)]
+    ("replicas", "code"),
+    [
+        ([], Code.INVALID_REPLICA_ASSIGNMENT),
+        ([1, 1], Code.INVALID_REPLICA_ASSIGNMENT),
+        ([1, 9], Code.INVALID_REPLICA_ASSIGNMENT),
+        ([-1], Code.INVALID_REPLICA_ASSIGNMENT),
+        ([1, 2], Code.INVALID_REPLICATION_FACTOR),
+        ([1, 2, 3, 4], Code.INVALID_REPLICATION_FACTOR),
+    ],
 )
 def test_what_cannot_be_is_refused(world: World, replicas: list[int], code: int) -> None:
     assert reassign(world, replicas, factor=False) == code
@@ -124,8 +133,8 @@ def test_the_factor_counts_without_what_is_only_being_added(world: World) -> Non
 
 
 def test_unknown_partitions_are_named_so(world: World) -> None:
-    assert reassign(world, [1], topic="no") == 3
-    assert reassign(world, [1], number=7) == 3
+    assert reassign(world, [1], topic="no") == Code.UNKNOWN_TOPIC_OR_PARTITION
+    assert reassign(world, [1], number=7) == Code.UNKNOWN_TOPIC_OR_PARTITION
 
 
 def test_a_partition_s_leader_may_fail_on_the_way(world: World) -> None:
@@ -193,7 +202,11 @@ def test_only_nodes_that_live_get_replicas_unless_the_factor_takes_all() -> None
         m.TopicToCreate(name="v", replication_factor=5),
     ]
     reply = world.ask(m.CreateTopics(topics=wanted))
-    assert isinstance(reply, m.TopicsChanged) and [result.code for result in reply.results] == [0, 0, 38]
+    assert isinstance(reply, m.TopicsChanged) and [result.code for result in reply.results] == [
+        0,
+        0,
+        Code.INVALID_REPLICATION_FACTOR,
+    ]
     for number in range(6):
         assert sorted(world.state(number).replicas) == [1, 3, 4]
         state = world.state(number, "u")
@@ -215,14 +228,14 @@ def test_an_assignment_by_hand_leads_where_somebody_lives() -> None:
     assert world.shown() == (2, [2], [])
     wanted = [m.TopicToCreate(name="u", assignments={0: [1]})]
     reply = world.ask(m.CreateTopics(topics=wanted))
-    assert isinstance(reply, m.TopicsChanged) and reply.results[0].code == 39
+    assert isinstance(reply, m.TopicsChanged) and reply.results[0].code == Code.INVALID_REPLICA_ASSIGNMENT
 
 
 def test_without_any_node_nothing_is_placed() -> None:
     world = World(1)
     world.kill(1)
     reply = world.ask(m.CreateTopics(topics=[m.TopicToCreate(name="t")]))
-    assert isinstance(reply, m.TopicsChanged) and reply.results[0].code == 38
+    assert isinstance(reply, m.TopicsChanged) and reply.results[0].code == Code.INVALID_REPLICATION_FACTOR
 
 
 @pytest.mark.parametrize("ordered", [False, True])
@@ -245,7 +258,7 @@ def test_a_new_target_never_drops_the_last_replica_in_sync(world: World) -> None
     reassign(world, [2, 3], topic="u")
     world.propose([1, 2], topic="u")
     world.kill(1)
-    assert reassign(world, [4, 3], topic="u") == 39
+    assert reassign(world, [4, 3], topic="u") == Code.INVALID_REPLICA_ASSIGNMENT
     assert world.state(topic="u").leader == 2
 
 
@@ -256,6 +269,6 @@ def test_the_second_copy_of_acknowledged_records_is_not_cancelled_away(world: Wo
     world.propose([1, 2, 3, 4])
     world.kill(2)
     world.kill(3)
-    assert reassign(world, instead) == 39
+    assert reassign(world, instead) == Code.INVALID_REPLICA_ASSIGNMENT
     world.configure("t", "min.insync.replicas", "1")
     assert reassign(world, instead) == 0

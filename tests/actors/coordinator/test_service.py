@@ -32,6 +32,7 @@ from logeion.wire.errors import (
 )
 from tests.actors.coordinator.test_pending import TRANSACTION, at
 from tests.harness.async_polling import until
+from tests.harness.error_codes import Code
 
 pytestmark = pytest.mark.plain_build
 
@@ -246,7 +247,7 @@ def test_a_thread_assigns_many_partitions_while_later_requests_wait(monkeypatch:
         for number, request in enumerate((join, fetch, fetch), 1):
             service.take(lanes.gateway, number, request)
         await asyncio.sleep(0.05)  # nothing may happen
-        assert decided == [] and lanes.gateway.reply.call_args.args[1].code == 14
+        assert decided == [] and lanes.gateway.reply.call_args.args[1].code == Code.COORDINATOR_LOAD_IN_PROGRESS
         go_on.set()
         async with asyncio.timeout(60):
             while lanes.gateway.reply.call_count < 4:

@@ -20,6 +20,7 @@ from logeion.actors.settings.config import Config
 from logeion.wire import apis
 from logeion.wire.errors import RequestTimedOutError
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS, World, ask, partition
+from tests.harness.error_codes import Code
 
 
 @pytest.mark.parametrize("version", range(3))
@@ -55,7 +56,9 @@ def test_the_leader_of_the_quorum_is_the_controller(tmp_path: Path) -> None:
     asyncio.run(run())
 
 
-@pytest.mark.parametrize(("endpoints", "code"), [(2, 114), (7, 115)])
+@pytest.mark.parametrize(
+    ("endpoints", "code"), [(2, Code.MISMATCHED_ENDPOINT_TYPE), (7, Code.UNSUPPORTED_ENDPOINT_TYPE)]
+)
 def test_controllers_have_no_port_of_kafkas(endpoints: int, code: int) -> None:
     ours = ask(World(), describe_cluster, 60, 1, apis.DescribeClusterRequest(endpoint_type=endpoints))
     assert ours.error_code == code and ours.error_message
@@ -130,7 +133,9 @@ def test_each_producer_gets_an_id_of_its_own_from_blocks(version: int) -> None:
     assert len(asked) == 2
 
 
-@pytest.mark.parametrize(("transactional_id", "code"), [("tx", 53), ("", 42)])
+@pytest.mark.parametrize(
+    ("transactional_id", "code"), [("tx", Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED), ("", Code.INVALID_REQUEST)]
+)
 @pytest.mark.parametrize("version", [0, 5])
 def test_transactions_are_refused_until_their_feature_is_finalised(
     version: int, transactional_id: str, code: int
@@ -141,7 +146,7 @@ def test_transactions_are_refused_until_their_feature_is_finalised(
 
 def test_an_id_without_its_epoch_is_refused() -> None:
     request = apis.InitProducerIdRequest(transactional_id=None, producer_id=5)
-    assert ask(World(), init_producer_id, 22, 4, request).error_code == 42
+    assert ask(World(), init_producer_id, 22, 4, request).error_code == Code.INVALID_REQUEST
 
 
 def test_a_controller_that_goes_away_is_asked_again() -> None:
@@ -166,7 +171,7 @@ def test_a_controller_that_stays_away_is_answered_by_what_clients_ask_again_afte
 
     world.controller = away
     ours = ask(world, init_producer_id, 22, 4, apis.InitProducerIdRequest(transactional_id=None))
-    assert ours.error_code == 14
+    assert ours.error_code == Code.COORDINATOR_LOAD_IN_PROGRESS
 
 
 @pytest.mark.parametrize("version", range(7))
@@ -190,11 +195,13 @@ def test_a_group_of_another_nodes_partition_is_coordinated_there_unless_that_is_
     ours = ask(world, find_coordinator, 10, 4, apis.FindCoordinatorRequest(coordinator_keys=["g"]))
     [coordinator] = ours.coordinators
     assert (coordinator.error_code, coordinator.node_id, coordinator.host) == (
-        (15, -1, "") if fenced else (0, 2, "other")
+        (Code.COORDINATOR_NOT_AVAILABLE, -1, "") if fenced else (0, 2, "other")
     )
 
 
-@pytest.mark.parametrize(("key_type", "code"), [(1, 53), (7, 42)])
+@pytest.mark.parametrize(
+    ("key_type", "code"), [(1, Code.TRANSACTIONAL_ID_AUTHORIZATION_FAILED), (7, Code.INVALID_REQUEST)]
+)
 def test_no_coordinator_is_found_without_the_feature_or_for_an_unknown_type(key_type: int, code: int) -> None:
     request = apis.FindCoordinatorRequest(key="tx", key_type=key_type, coordinator_keys=["tx"])
     assert ask(World(), find_coordinator, 10, 3, request).error_code == code
@@ -224,14 +231,14 @@ def test_records_are_deleted_partition_by_partition(version: int) -> None:
     world.partition = trimming
     rows = trim(world, version, "orders", (0, 10), (0, -1), (0, 500), (1, 1), (2, 1), (7, 1))
     assert rows == [(0, 10, 0), (0, 100, 0), (0, -1, 1), (1, -1, 6), (2, -1, 5), (7, -1, 3)]
-    assert trim(world, version, "nope", (0, 1)) == [(0, -1, 3)]
+    assert trim(world, version, "nope", (0, 1)) == [(0, -1, Code.UNKNOWN_TOPIC_OR_PARTITION)]
 
 
 def test_records_that_are_not_the_clients_to_delete() -> None:
     world = World()
-    assert trim(world, 2, "__consumer_offsets", (0, 1)) == [(0, -1, 17)]
+    assert trim(world, 2, "__consumer_offsets", (0, 1)) == [(0, -1, Code.INVALID_TOPIC_EXCEPTION)]
     world.image.apply(ConfigChanged(resource="topic", name="orders", key="cleanup.policy", value="compact"))
-    assert trim(world, 2, "orders", (0, 1)) == [(0, -1, 44)]
+    assert trim(world, 2, "orders", (0, 1)) == [(0, -1, Code.POLICY_VIOLATION)]
 
 
 @pytest.mark.parametrize("version", range(2, 5))

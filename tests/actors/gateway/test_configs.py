@@ -18,6 +18,7 @@ from logeion.log.config import RARE_CONFIGS, TOPIC_CONFIGS
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
 from tests.actors.gateway.test_topics_admin import governed
+from tests.harness.error_codes import Code
 
 TOPIC, BROKER, LOGGER, METRICS, GROUP = 2, 4, 8, 16, 32
 
@@ -80,13 +81,13 @@ def test_a_broker_shows_its_settings_and_its_admin_listener(version: int) -> Non
 @pytest.mark.parametrize(
     ("kind", "name", "code"),
     [
-        (TOPIC, "nope", 3),
-        (TOPIC, "a b", 17),
-        (BROKER, "2", 42),
-        (BROKER, "one", 42),
-        (LOGGER, "2", 42),
-        (GROUP, "", 42),
-        (99, "", 42),
+        (TOPIC, "nope", Code.UNKNOWN_TOPIC_OR_PARTITION),
+        (TOPIC, "a b", Code.INVALID_TOPIC_EXCEPTION),
+        (BROKER, "2", Code.INVALID_REQUEST),
+        (BROKER, "one", Code.INVALID_REQUEST),
+        (LOGGER, "2", Code.INVALID_REQUEST),
+        (GROUP, "", Code.INVALID_REQUEST),
+        (99, "", Code.INVALID_REQUEST),
     ],
 )
 def test_what_cannot_be_described_says_why(kind: int, name: str, code: int) -> None:
@@ -134,16 +135,16 @@ def test_keys_are_set_deleted_appended_and_subtracted(version: int) -> None:
 @pytest.mark.parametrize(
     ("kind", "name", "change", "code"),
     [
-        (TOPIC, "orders", ("retention.mss", 0, "1"), 40),
-        (TOPIC, "orders", ("retention.ms", 0, "soon"), 40),
-        (TOPIC, "orders", ("retention.ms", 0, None), 42),
-        (TOPIC, "orders", ("retention.ms", 2, "1"), 40),
-        (TOPIC, "orders", ("retention.ms", 9, "1"), 42),
-        (TOPIC, "nope", ("retention.ms", 0, "1"), 3),
-        (TOPIC, "", ("retention.ms", 0, "1"), 42),
-        (TOPIC, "a b", ("retention.ms", 0, "1"), 17),
-        (BROKER, "1", ("num.partitions", 0, "1"), 42),
-        (LOGGER, "1", ("root", 0, "LOUD"), 40),
+        (TOPIC, "orders", ("retention.mss", 0, "1"), Code.INVALID_CONFIG),
+        (TOPIC, "orders", ("retention.ms", 0, "soon"), Code.INVALID_CONFIG),
+        (TOPIC, "orders", ("retention.ms", 0, None), Code.INVALID_REQUEST),
+        (TOPIC, "orders", ("retention.ms", 2, "1"), Code.INVALID_CONFIG),
+        (TOPIC, "orders", ("retention.ms", 9, "1"), Code.INVALID_REQUEST),
+        (TOPIC, "nope", ("retention.ms", 0, "1"), Code.UNKNOWN_TOPIC_OR_PARTITION),
+        (TOPIC, "", ("retention.ms", 0, "1"), Code.INVALID_REQUEST),
+        (TOPIC, "a b", ("retention.ms", 0, "1"), Code.INVALID_TOPIC_EXCEPTION),
+        (BROKER, "1", ("num.partitions", 0, "1"), Code.INVALID_REQUEST),
+        (LOGGER, "1", ("root", 0, "LOUD"), Code.INVALID_CONFIG),
     ],
 )
 def test_a_change_that_cannot_be_made_says_why(
@@ -174,7 +175,7 @@ def test_a_resource_that_is_listed_twice_is_refused() -> None:
     ours, _ = asyncio.run(
         governed().ask(alter_configs, 33, 2, apis.AlterConfigsRequest(resources=[resource, resource]))
     )
-    assert [response.error_code for response in ours.responses] == [42, 42]
+    assert [response.error_code for response in ours.responses] == [Code.INVALID_REQUEST, Code.INVALID_REQUEST]
 
 
 @pytest.mark.parametrize(
@@ -194,7 +195,7 @@ def test_resources_with_a_configuration_are_listed(
         world.image.apply(ConfigChanged(resource=resource, name=name, key=key, value="1"))
     request = apis.ListConfigResourcesRequest(resource_types=kinds)
     answer, _ = asyncio.run(world.ask(list_config_resources, 74, version, request))
-    assert answer.error_code == (35 if found is None else 0)
+    assert answer.error_code == (Code.UNSUPPORTED_VERSION if found is None else 0)
     rows = [(row.resource_type, row.resource_name) for row in answer.config_resources]
     assert rows == (found or [])
 
@@ -203,6 +204,9 @@ def test_a_reason_that_quotes_the_client_fits_into_the_oldest_versions() -> None
     long = "\x01" * 32_000  # its repr has four times as many characters
     for name, change in (("orders", ("retention.ms", 0, long)), ("orders", (long, 0, "1")), (long, ("x", 0, "1"))):
         response = incremental(governed(), 0, TOPIC, name, change)
-        assert response.error_code in (17, 40) and len(response.error_message) < 1_100
-    assert describe(World(), 1, BROKER, long).error_code == 42
-    assert describe(World(), 1, BROKER, "9" * 32_000).error_code == 42
+        assert (
+            response.error_code in (Code.INVALID_TOPIC_EXCEPTION, Code.INVALID_CONFIG)
+            and len(response.error_message) < 1_100
+        )
+    assert describe(World(), 1, BROKER, long).error_code == Code.INVALID_REQUEST
+    assert describe(World(), 1, BROKER, "9" * 32_000).error_code == Code.INVALID_REQUEST

@@ -15,6 +15,7 @@ from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffs
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition
 from tests.actors.gateway.test_fetch import OUT_OF_RANGE, Leader, fetching, state
 from tests.harness import waiting_clock
+from tests.harness.error_codes import Code
 from tests.harness.fetch_fakes import Request
 
 NOT_AVAILABLE, NOT_LEADER = 78, 6
@@ -31,7 +32,7 @@ class Controller:
         self.asked += 1
         if self.quorum is None:
             await asyncio.sleep(min(timeout_s, 0.05))  # nothing may happen
-            return m.Refused(code=41, reason="nobody leads")
+            return m.Refused(code=Code.NOT_CONTROLLER, reason="nobody leads")
         return self.quorum
 
 

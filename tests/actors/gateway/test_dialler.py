@@ -25,6 +25,7 @@ from logeion.wire.errors import CoordinatorLoadInProgressError, KafkaError
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, RECORDS
 from tests.actors.gateway.test_fetch import fetching, produced, producing, state
 from tests.harness.async_polling import until
+from tests.harness.error_codes import Code
 from tests.harness.fetch_fakes import Request
 
 
@@ -53,7 +54,9 @@ def test_a_new_leader_that_node_names_before_the_old_ones_lane_is_gone_is_dialle
 
         def on_lane(lane: Lane) -> None:
             opened.append(lane)
-            lane.on_message = lambda lane, request, message, frame: lane.reply(request, m.Refused(code=6, reason="no"))
+            lane.on_message = lambda lane, request, message, frame: lane.reply(
+                request, m.Refused(code=Code.NOT_LEADER_OR_FOLLOWER, reason="no")
+            )
 
         async def until_epoch(epoch: int) -> None:
             while not (
@@ -342,7 +345,9 @@ def test_who_waits_for_a_leader_that_ends_while_it_is_dialled_gets_the_next_one(
 
 def test_the_error_of_an_offline_partition_keeps_no_earlier_request(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
-        world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=56))
+        world.dialler.node_said(
+            m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=Code.KAFKA_STORAGE_ERROR)
+        )
         depths = set()
         for _ in range(3):
             with pytest.raises(KafkaError, match="its disk") as raised:
@@ -356,7 +361,9 @@ def test_the_error_of_an_offline_partition_keeps_no_earlier_request(tmp_path: Pa
 def test_a_partition_is_offline_until_node_names_a_leader_again(tmp_path: Path) -> None:
     async def body(world: OnDemand) -> None:
         gateway = world.gateway
-        world.dialler.node_said(m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=56))
+        world.dialler.node_said(
+            m.PartitionStopped(topic_id=ORDERS, partition=0, epoch=3, cause="its disk", code=Code.KAFKA_STORAGE_ERROR)
+        )
         shown = gateway.cluster.shown
         assert gateway.cluster.offline(ORDERS, 0) and produced(producing(gateway)) == [56]
         world.dialler.node_said(m.PartitionRunning(topic_id=ORDERS, partition=0, epoch=4))

@@ -24,6 +24,7 @@ from logeion.wire.apis import (
 from logeion.wire.errors import KafkaError
 from logeion.wire.records import Record, build_batch
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS
+from tests.harness.error_codes import Code
 from tests.harness.fetch_fakes import Leader, Request, state
 
 OUT_OF_RANGE = 1
@@ -114,7 +115,7 @@ def test_a_batch_that_expires_may_make_its_client_speak_to_another_partition(tmp
 
         link.submit(Held(Part(), True, -1, 0))  # type: ignore[arg-type]
         gateway.partitions.timers._fire()
-        assert [error.code for error in failed] == [6]
+        assert [error.code for error in failed] == [Code.NOT_LEADER_OR_FOLLOWER]
         assert (ORDERS, 1) in gateway.partitions.links
         gateway.close()
         leader.close()

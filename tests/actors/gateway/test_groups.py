@@ -25,6 +25,7 @@ from logeion.actors.lanes.lane import LaneTimeout
 from logeion.actors.settings.config import GroupsSection
 from logeion.wire import apis, errors
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World
+from tests.harness.error_codes import Code
 from tests.harness.metadata_records import partition_record
 
 NOWHERE = "f" * 32
@@ -242,9 +243,12 @@ def test_leaving_is_one_member_in_old_versions_and_several_in_new_ones(version: 
     answer = world.call(membership.leave_group, 13, version, request)
     assert answer.error_code == 0
     if version >= 3:
-        assert [(member.member_id, member.error_code) for member in answer.members] == [(member, 0), ("nobody", 25)]
+        assert [(member.member_id, member.error_code) for member in answer.members] == [
+            (member, 0),
+            ("nobody", Code.UNKNOWN_MEMBER_ID),
+        ]
     else:
-        assert world.call(membership.leave_group, 13, version, request).error_code == 25
+        assert world.call(membership.leave_group, 13, version, request).error_code == Code.UNKNOWN_MEMBER_ID
 
 
 def test_members_with_very_long_ids_leave_in_several_messages() -> None:
@@ -362,7 +366,11 @@ def test_only_groups_without_members_are_deleted(version: int) -> None:
     results = world.call(
         delete_groups, 42, version, apis.DeleteGroupsRequest(groups_names=["g", "simple", "nope"])
     ).results
-    assert [(result.group_id, result.error_code) for result in results] == [("g", 68), ("simple", 0), ("nope", 69)]
+    assert [(result.group_id, result.error_code) for result in results] == [
+        ("g", Code.NON_EMPTY_GROUP),
+        ("simple", 0),
+        ("nope", Code.GROUP_ID_NOT_FOUND),
+    ]
 
 
 def test_single_positions_are_deleted() -> None:
@@ -373,9 +381,12 @@ def test_single_positions_are_deleted() -> None:
         name="orders", partitions=[apis.OffsetDeleteRequestPartition(partition_index=at) for at in (0, 9)]
     )
     answer = world.call(offset_delete, 47, 0, apis.OffsetDeleteRequest(group_id="g", topics=[topic]))
-    assert [partition.error_code for partition in answer.topics[0].partitions] == [0, 3]
+    assert [partition.error_code for partition in answer.topics[0].partitions] == [0, Code.UNKNOWN_TOPIC_OR_PARTITION]
     assert list(world.groups.machines["g"].offsets.committed) == [("orders", 1)]
-    assert world.call(offset_delete, 47, 0, apis.OffsetDeleteRequest(group_id="no", topics=[topic])).error_code == 69
+    assert (
+        world.call(offset_delete, 47, 0, apis.OffsetDeleteRequest(group_id="no", topics=[topic])).error_code
+        == Code.GROUP_ID_NOT_FOUND
+    )
 
 
 def beat(**changes: Any) -> apis.ConsumerGroupHeartbeatRequest:

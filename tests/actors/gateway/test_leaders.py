@@ -11,6 +11,7 @@ from logeion.actors.gateway.admin import leaders
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import ORDERS, World, ask, partition
+from tests.harness.error_codes import Code
 
 ELECT = apis.ElectLeadersRequest(topic_partitions=[apis.TopicPartitionsToElect(topic="orders", partitions=[0, 1, 0])])
 
@@ -52,7 +53,7 @@ def test_leaders_are_elected_partition_by_partition(version: int) -> None:
     unclean = version >= 1
     request = msgspec.structs.replace(ELECT, election_type=1 if unclean else 0)
     ours = ask(world, leaders.elect_leaders, 43, version, request)
-    assert elected(ours) == [("orders", 0, 0, None), ("orders", 1, 83, "why")]
+    assert elected(ours) == [("orders", 0, 0, None), ("orders", 1, Code.ELIGIBLE_LEADERS_NOT_AVAILABLE, "why")]
     assert ours.error_code == 0
     [message] = asked
     partitions = [m.PartitionToElect(topic="orders", partition=0), m.PartitionToElect(topic="orders", partition=1)]
@@ -72,13 +73,13 @@ def test_an_election_whose_first_answer_was_lost_counts_as_done() -> None:
     world, asked = World(), []
     dying_first(world, deciding(asked, 84, 80))
     ours = ask(world, leaders.elect_leaders, 43, 2, ELECT)
-    assert elected(ours) == [("orders", 0, 0, None), ("orders", 1, 80, "why")]
+    assert elected(ours) == [("orders", 0, 0, None), ("orders", 1, Code.PREFERRED_LEADER_NOT_AVAILABLE, "why")]
 
 
 @pytest.mark.parametrize("version", range(1, 3))
 def test_an_unknown_type_of_election_is_refused(version: int) -> None:
     ours = ask(World(), leaders.elect_leaders, 43, version, msgspec.structs.replace(ELECT, election_type=7))
-    assert ours.error_code == 42 and [row[2] for row in elected(ours)] == [42, 42]
+    assert ours.error_code == Code.INVALID_REQUEST and [row[2] for row in elected(ours)] == [42, 42]
 
 
 def moving(*replicas: list[int] | None) -> apis.AlterPartitionReassignmentsRequest:
@@ -103,7 +104,7 @@ def test_replicas_are_reassigned_and_reassignments_cancelled(version: int) -> No
     world, asked = World(), []
     world.controller = deciding(asked, 0, 85)
     ours = ask(world, leaders.alter_partition_reassignments, 45, version, moving([2, 1], None))
-    assert rows(ours) == [("orders", 0, 0), ("orders", 1, 85)]
+    assert rows(ours) == [("orders", 0, 0), ("orders", 1, Code.NO_REASSIGNMENT_IN_PROGRESS)]
     assert (ours.error_code, ours.error_message) == (0, None)
     wanted = [
         m.PartitionToReassign(topic="orders", partition=0, replicas=[2, 1]),
@@ -118,7 +119,7 @@ def test_a_reassignment_may_be_forbidden_to_change_the_number_of_replicas() -> N
     world.controller = deciding(asked, 38)
     request = msgspec.structs.replace(moving([1]), allow_replication_factor_change=False)
     ours = ask(world, leaders.alter_partition_reassignments, 45, 1, request)
-    assert rows(ours) == [("orders", 0, 38)] and not ours.allow_replication_factor_change
+    assert rows(ours) == [("orders", 0, Code.INVALID_REPLICATION_FACTOR)] and not ours.allow_replication_factor_change
     assert isinstance(asked[0], m.ReassignPartitions) and not asked[0].allow_factor_change
 
 
@@ -131,7 +132,7 @@ def test_a_cancellation_whose_first_answer_was_lost_counts_as_done() -> None:
 def test_a_partition_that_is_listed_twice_is_refused() -> None:
     request = apis.AlterPartitionReassignmentsRequest(topics=moving([1]).topics * 2)
     ours = ask(World(), leaders.alter_partition_reassignments, 45, 0, request)
-    assert ours.error_code == 42 and ours.responses == []
+    assert ours.error_code == Code.INVALID_REQUEST and ours.responses == []
 
 
 def test_what_the_controller_refuses_as_a_whole_is_told_as_a_whole() -> None:
@@ -142,7 +143,7 @@ def test_what_the_controller_refuses_as_a_whole_is_told_as_a_whole() -> None:
 
     world.controller = refuse
     ours = ask(world, leaders.alter_partition_reassignments, 45, 0, moving([1]))
-    assert (ours.error_code, ours.error_message) == (44, "not now")
+    assert (ours.error_code, ours.error_message) == (Code.POLICY_VIOLATION, "not now")
 
 
 def test_what_moves_is_listed_and_what_rests_is_not() -> None:

@@ -14,6 +14,7 @@ from logeion.actors.settings.config import Config, TopicsSection
 from logeion.wire import apis
 from logeion.wire.codec import RequestHeader, encode_response
 from tests.actors.gateway.gateway_world import ORDERS, World, partition
+from tests.harness.error_codes import Code
 
 
 def ask(world: World, version: int, request: apis.MetadataRequest) -> tuple[Any, Any]:
@@ -58,7 +59,11 @@ def test_an_empty_list_asks_for_the_brokers_alone(version: int) -> None:
 @pytest.mark.parametrize("version", [0, 1, 9, 13])
 def test_names_are_answered_once_each_with_an_error_of_their_own(version: int) -> None:
     ours, _ = ask(World(config=no_creation()), version, named("orders", "nope", "a b", "orders"))
-    assert [(topic.name, topic.error_code) for topic in ours.topics] == [("orders", 0), ("nope", 3), ("a b", 17)]
+    assert [(topic.name, topic.error_code) for topic in ours.topics] == [
+        ("orders", 0),
+        ("nope", Code.UNKNOWN_TOPIC_OR_PARTITION),
+        ("a b", Code.INVALID_TOPIC_EXCEPTION),
+    ]
 
 
 def test_topics_by_id_from_version_12() -> None:
@@ -71,11 +76,11 @@ def test_topics_by_id_from_version_12() -> None:
     ours, theirs = ask(World(), 12, request)
     assert [(topic.name, topic.topic_id, topic.error_code) for topic in ours.topics] == [
         ("orders", ORDERS, 0),
-        (None, "e" * 32, 100),
+        (None, "e" * 32, Code.UNKNOWN_TOPIC_ID),
     ]
     assert theirs.topics[1].name is None
     ours, _ = ask(World(), 11, request)
-    assert [topic.error_code for topic in ours.topics] == [42, 42]
+    assert [topic.error_code for topic in ours.topics] == [Code.INVALID_REQUEST, Code.INVALID_REQUEST]
 
 
 @pytest.mark.parametrize("version", [8, 10])
@@ -95,7 +100,7 @@ def test_a_partition_that_is_offline_here_has_no_leader() -> None:
     world.given_up.add((ORDERS, 0))
     ours, _ = ask(world, 13, named("orders"))
     row = ours.topics[0].partitions[0]
-    assert (row.error_code, row.leader_id, row.offline_replicas) == (5, -1, [1])
+    assert (row.error_code, row.leader_id, row.offline_replicas) == (Code.LEADER_NOT_AVAILABLE, -1, [1])
 
 
 def test_a_fenced_broker_is_not_listed_and_its_replicas_are_offline() -> None:
@@ -144,16 +149,16 @@ def test_a_topic_is_created_when_it_is_first_named(version: int) -> None:
     assert [(topic.name, topic.error_code, len(topic.partitions)) for topic in ours.topics] == [
         ("new", 0, 1),
         ("orders", 0, 3),
-        ("a b", 17, 0),
+        ("a b", Code.INVALID_TOPIC_EXCEPTION, 0),
     ]
     assert len(asked) == 1 and world.applied_waits == [77]
 
 
 def test_nothing_is_created_where_the_client_or_the_node_does_not_want_it() -> None:
     ours, _ = ask(World(), 13, named("new"))
-    assert ours.topics[0].error_code == 3
+    assert ours.topics[0].error_code == Code.UNKNOWN_TOPIC_OR_PARTITION
     ours, _ = ask(World(config=no_creation()), 13, named("new", allow_auto_topic_creation=True))
-    assert ours.topics[0].error_code == 3
+    assert ours.topics[0].error_code == Code.UNKNOWN_TOPIC_OR_PARTITION
 
 
 @pytest.mark.parametrize(("refusal", "answer"), [(36, 3), (44, 44), (-1, -1)])

@@ -15,6 +15,7 @@ from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, recogni
 from logeion.actors.runtime.log_limit import LogLimit
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
+from tests.harness.error_codes import Code
 
 
 def ask(handler: Any, key: int, version: int, request: Any, world: World | None = None) -> Any:
@@ -26,21 +27,23 @@ def ask(handler: Any, key: int, version: int, request: Any, world: World | None 
 def test_a_sasl_client_learns_that_nobody_authenticates_here() -> None:
     for version in (0, 1):
         ours = ask(reauthentication.sasl_handshake, 17, version, apis.SaslHandshakeRequest(mechanism="PLAIN"))
-        assert (ours.error_code, ours.mechanisms) == (34, [])
+        assert (ours.error_code, ours.mechanisms) == (Code.ILLEGAL_SASL_STATE, [])
     for version in (0, 1, 2):
         ours = ask(reauthentication.sasl_authenticate, 36, version, apis.SaslAuthenticateRequest(auth_bytes=b"\0a\0b"))
-        assert ours.error_code == 34 and "PLAINTEXT" in ours.error_message
+        assert ours.error_code == Code.ILLEGAL_SASL_STATE and "PLAINTEXT" in ours.error_message
 
 
 @pytest.mark.parametrize("version", [1, 2, 3])
 def test_access_control_lists_are_disabled(version: int) -> None:
-    assert ask(acls.describe_acls, 29, version, apis.DescribeAclsRequest()).error_code == 54
+    assert ask(acls.describe_acls, 29, version, apis.DescribeAclsRequest()).error_code == Code.SECURITY_DISABLED
     made = ask(
         acls.create_acls, 30, version, apis.CreateAclsRequest(creations=[apis.AclCreation(), apis.AclCreation()])
     )
-    assert [result.error_code for result in made.results] == [54, 54]
+    assert [result.error_code for result in made.results] == [Code.SECURITY_DISABLED, Code.SECURITY_DISABLED]
     gone = ask(acls.delete_acls, 31, version, apis.DeleteAclsRequest(filters=[apis.DeleteAclsFilter()]))
-    assert [(result.error_code, result.matching_acls) for result in gone.filter_results] == [(54, [])]
+    assert [(result.error_code, result.matching_acls) for result in gone.filter_results] == [
+        (Code.SECURITY_DISABLED, [])
+    ]
 
 
 def test_no_metrics_are_wanted_of_a_client() -> None:
@@ -71,11 +74,11 @@ def test_a_replica_is_in_the_one_directory_or_nowhere() -> None:
         assert result.topic_name == topic
         return {partition.partition_index: partition.error_code for partition in result.partitions}
 
-    assert placed("/data", "orders", 0, 99) == {0: 0, 99: 3}
-    assert placed("/other", "orders", 0) == {0: 57}
-    assert placed("/data", "nothing", 0) == {0: 3}
+    assert placed("/data", "orders", 0, 99) == {0: 0, 99: Code.UNKNOWN_TOPIC_OR_PARTITION}
+    assert placed("/other", "orders", 0) == {0: Code.LOG_DIR_NOT_FOUND}
+    assert placed("/data", "nothing", 0) == {0: Code.UNKNOWN_TOPIC_OR_PARTITION}
     world.node = 3
-    assert placed("/data", "orders", 0) == {0: 9}
+    assert placed("/data", "orders", 0) == {0: Code.REPLICA_NOT_AVAILABLE}
 
 
 def test_who_speaks_tls_or_http_is_recognised_by_the_first_bytes() -> None:

@@ -22,6 +22,7 @@ from logeion.wire.codec import decode_response, encode_request
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, partition
 from tests.actors.gateway.reading_world import EPOCH, HOUR_MS, NAME, TOPIC, Gateway, Node, batch, on_node
 from tests.actors.lanes.lane_table_world import until
+from tests.harness.error_codes import Code
 from tests.wire.quick_samples import FETCH, PRODUCE
 
 PARTITIONS = 3
@@ -227,9 +228,18 @@ def test_no_request_takes_the_route_of_a_deleted_topic(tmp_path: Path) -> None:
         assert await answers() == [0, 0, 0, 0]
         written = node.written()
         gateway.apply(TopicDeleted(topic_id=TOPIC))
-        assert await answers() == [3, 100, 3, 100]
+        assert await answers() == [
+            Code.UNKNOWN_TOPIC_OR_PARTITION,
+            Code.UNKNOWN_TOPIC_ID,
+            Code.UNKNOWN_TOPIC_OR_PARTITION,
+            Code.UNKNOWN_TOPIC_ID,
+        ]
         gateway.apply(TopicCreated(topic_id="e" * 32, name=NAME), partition("e" * 32, 0, leader=2))
-        assert await answers() == [6, 100, 6, 100] and node.written() == written
+        assert (
+            await answers()
+            == [Code.NOT_LEADER_OR_FOLLOWER, Code.UNKNOWN_TOPIC_ID, Code.NOT_LEADER_OR_FOLLOWER, Code.UNKNOWN_TOPIC_ID]
+            and node.written() == written
+        )
         client.close()
 
     on_node(tmp_path, body)

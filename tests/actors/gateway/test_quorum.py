@@ -18,6 +18,7 @@ from logeion.actors.gateway.admin.quorum import (
 from logeion.actors.lanes.lane import RefusedError
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World, ask
+from tests.harness.error_codes import Code
 from tests.harness.metadata_records import broker_record
 
 DIRECTORY = "d" * 32
@@ -62,7 +63,7 @@ def test_the_quorum_as_its_leader_sees_it(version: int) -> None:
     assert (metadata.error_code, metadata.leader_id, metadata.leader_epoch, metadata.high_watermark) == (0, 1, 7, 90)
     assert [(voter.replica_id, voter.log_end_offset) for voter in metadata.current_voters] == [(1, 91), (2, 90), (3, 5)]
     assert [(observer.replica_id, observer.log_end_offset) for observer in metadata.observers] == [(4, 80)]
-    assert orders.error_code == 3
+    assert orders.error_code == Code.UNKNOWN_TOPIC_OR_PARTITION
     if version >= 1:
         heard = [voter.last_fetch_timestamp for voter in metadata.current_voters]
         assert heard[0] >= heard[1] + 20 >= now - 2_000 and heard[2] == -1
@@ -81,7 +82,7 @@ def test_the_quorum_as_its_leader_sees_it(version: int) -> None:
 def test_without_a_leader_there_is_nothing_to_describe() -> None:
     world = voters()
     world.controller = refusing(41, "nobody leads")
-    assert ask(world, describe_quorum, 55, 2, about(("__cluster_metadata", 0))).error_code == 41
+    assert ask(world, describe_quorum, 55, 2, about(("__cluster_metadata", 0))).error_code == Code.NOT_CONTROLLER
 
 
 def refusing(code: int, reason: str) -> Callable[[m.Message], m.Message]:
@@ -144,14 +145,17 @@ def test_a_features_change_that_is_refused() -> None:
     world = World()
     world.controller = refusing(95, "node 2 does not support level 2")
     ours = ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest(feature_updates=[UPDATE]))
-    assert (ours.error_code, ours.error_message) == (95, "node 2 does not support level 2")
+    assert (ours.error_code, ours.error_message) == (Code.INVALID_UPDATE_VERSION, "node 2 does not support level 2")
     assert (
         ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest(feature_updates=[UPDATE, UPDATE])).error_code
-        == 42
+        == Code.INVALID_REQUEST
     )
-    assert ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest()).error_code == 42
+    assert ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest()).error_code == Code.INVALID_REQUEST
     too_many = ask(world, update_features, 57, 1, apis.UpdateFeaturesRequest(feature_updates=[UPDATE] * 1_001))
-    assert (too_many.error_code, too_many.error_message) == (42, "1001 features in one request, 1000 are allowed")
+    assert (too_many.error_code, too_many.error_message) == (
+        Code.INVALID_REQUEST,
+        "1001 features in one request, 1000 are allowed",
+    )
 
 
 def add(**more: Any) -> apis.AddRaftVoterRequest:
@@ -166,7 +170,7 @@ def test_a_broker_is_unregistered() -> None:
     assert asked == [m.UnregisterNode(node=2)] and world.applied_waits == [90]
     world.controller = refusing(102, "node 2 is not registered")
     ours = ask(world, unregister_broker, 64, 0, apis.UnregisterBrokerRequest(broker_id=2))
-    assert (ours.error_code, ours.error_message) == (102, "node 2 is not registered")
+    assert (ours.error_code, ours.error_message) == (Code.BROKER_ID_NOT_REGISTERED, "node 2 is not registered")
 
 
 def test_voters_come_and_go() -> None:
@@ -182,7 +186,10 @@ def test_voters_come_and_go() -> None:
 
 def test_the_voter_of_another_cluster_or_disk_is_refused() -> None:
     world = voters()
-    assert ask(world, add_raft_voter, 80, 1, apis.AddRaftVoterRequest(cluster_id="other", voter_id=2)).error_code == 104
-    assert ask(world, add_raft_voter, 80, 1, add(voter_directory_id="e" * 32)).error_code == 127
+    assert (
+        ask(world, add_raft_voter, 80, 1, apis.AddRaftVoterRequest(cluster_id="other", voter_id=2)).error_code
+        == Code.INCONSISTENT_CLUSTER_ID
+    )
+    assert ask(world, add_raft_voter, 80, 1, add(voter_directory_id="e" * 32)).error_code == Code.VOTER_NOT_FOUND
     world.controller = refusing(126, "node 2 is a voter")
-    assert ask(world, add_raft_voter, 80, 1, add()).error_code == 126
+    assert ask(world, add_raft_voter, 80, 1, add()).error_code == Code.DUPLICATE_VOTER

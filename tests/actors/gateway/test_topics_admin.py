@@ -25,6 +25,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import RequestTimedOutError
 from tests.actors.gateway.gateway_world import ORDERS, World
+from tests.harness.error_codes import Code
 
 
 def governed() -> World:
@@ -89,7 +90,10 @@ def test_to_validate_only_creates_nothing() -> None:
     world = governed()
     topics = [CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in ("new", "orders")]
     ours, _ = create(world, 7, *topics, validate_only=True)
-    assert [(topic.name, topic.error_code) for topic in ours.topics] == [("new", 0), ("orders", 36)]
+    assert [(topic.name, topic.error_code) for topic in ours.topics] == [
+        ("new", 0),
+        ("orders", Code.TOPIC_ALREADY_EXISTS),
+    ]
     assert world.image.topic("new") is None
 
 
@@ -125,14 +129,14 @@ def test_each_topic_is_refused_for_its_own_reason(version: int) -> None:
     }
     ours, _ = create(governed(), version, *wrong.values())
     assert {topic.name: topic.error_code for topic in ours.topics} == {
-        "orders": 36,
-        "a b": 17,
-        "none": 37,
-        "copies": 38,
-        "contradiction": 42,
-        "again": 39,
-        "config": 40,
-        "__consumer_offsets": 17,
+        "orders": Code.TOPIC_ALREADY_EXISTS,
+        "a b": Code.INVALID_TOPIC_EXCEPTION,
+        "none": Code.INVALID_PARTITIONS,
+        "copies": Code.INVALID_REPLICATION_FACTOR,
+        "contradiction": Code.INVALID_REQUEST,
+        "again": Code.INVALID_REPLICA_ASSIGNMENT,
+        "config": Code.INVALID_CONFIG,
+        "__consumer_offsets": Code.INVALID_TOPIC_EXCEPTION,
     }
     assert all(topic.error_message for topic in ours.topics)
     assert "retention.ms" in {topic.name: topic.error_message for topic in ours.topics}["config"]
@@ -141,7 +145,7 @@ def test_each_topic_is_refused_for_its_own_reason(version: int) -> None:
 def test_a_topic_that_is_listed_twice_is_refused_and_the_others_are_created() -> None:
     names = ("a", "b", "a")
     ours, _ = create(governed(), 7, *(CreatableTopic(name=n, num_partitions=1, replication_factor=1) for n in names))
-    assert [(topic.name, topic.error_code) for topic in ours.topics] == [("a", 42), ("b", 0)]
+    assert [(topic.name, topic.error_code) for topic in ours.topics] == [("a", Code.INVALID_REQUEST), ("b", 0)]
 
 
 def test_a_controller_that_does_not_answer_is_a_timeout() -> None:
@@ -152,12 +156,12 @@ def test_a_controller_that_does_not_answer_is_a_timeout() -> None:
 
     world.controller = silent
     ours, _ = create(world, 7, CreatableTopic(name="new", num_partitions=1, replication_factor=1))
-    assert ours.topics[0].error_code == 7
+    assert ours.topics[0].error_code == Code.REQUEST_TIMED_OUT
     ours, _ = asyncio.run(world.ask(delete_topics, 20, 5, DeleteTopicsRequest(topic_names=["orders"])))
-    assert ours.responses[0].error_code == 7
+    assert ours.responses[0].error_code == Code.REQUEST_TIMED_OUT
     request = CreatePartitionsRequest(topics=[CreatePartitionsTopic(name="orders", count=9, assignments=None)])
     ours, _ = asyncio.run(world.ask(create_partitions, 37, 3, request))
-    assert ours.results[0].error_code == 7
+    assert ours.results[0].error_code == Code.REQUEST_TIMED_OUT
 
 
 @pytest.mark.parametrize("version", range(1, 6))
@@ -167,9 +171,9 @@ def test_topics_are_deleted_by_name(version: int) -> None:
     ours, _ = asyncio.run(world.ask(delete_topics, 20, version, DeleteTopicsRequest(topic_names=names)))
     assert {response.name: response.error_code for response in ours.responses} == {
         "orders": 0,
-        "nope": 3,
-        "__consumer_offsets": 17,
-        "twice": 42,
+        "nope": Code.UNKNOWN_TOPIC_OR_PARTITION,
+        "__consumer_offsets": Code.INVALID_TOPIC_EXCEPTION,
+        "twice": Code.INVALID_REQUEST,
     }
     assert world.image.topic("orders") is None
 
@@ -185,11 +189,11 @@ def test_topics_are_deleted_by_name_or_id_in_version_6() -> None:
     ]
     ours, theirs = asyncio.run(world.ask(delete_topics, 20, 6, DeleteTopicsRequest(topics=states)))
     assert [(response.name, response.topic_id, response.error_code) for response in ours.responses] == [
-        ("nope", "0" * 32, 3),
+        ("nope", "0" * 32, Code.UNKNOWN_TOPIC_OR_PARTITION),
         ("orders", ORDERS, 0),
-        (None, "e" * 32, 100),
-        ("both", ORDERS, 42),
-        (None, "0" * 32, 42),
+        (None, "e" * 32, Code.UNKNOWN_TOPIC_ID),
+        ("both", ORDERS, Code.INVALID_REQUEST),
+        (None, "0" * 32, Code.INVALID_REQUEST),
     ]
     assert theirs.responses[2].name is None
     assert world.image.topic("orders") is None
@@ -210,9 +214,9 @@ def test_topics_grow(version: int) -> None:
     ours, _ = asyncio.run(world.ask(create_partitions, 37, version, request))
     assert {result.name: result.error_code for result in ours.results} == {
         "orders": 0,
-        "nope": 3,
-        "__consumer_offsets": 17,
-        "twice": 42,
+        "nope": Code.UNKNOWN_TOPIC_OR_PARTITION,
+        "__consumer_offsets": Code.INVALID_TOPIC_EXCEPTION,
+        "twice": Code.INVALID_REQUEST,
     }
     orders = world.image.topic("orders")
     assert orders and len(orders.partitions) == 5
@@ -221,7 +225,7 @@ def test_topics_grow(version: int) -> None:
 def test_topics_do_not_shrink() -> None:
     request = CreatePartitionsRequest(topics=[CreatePartitionsTopic(name="orders", count=2, assignments=None)])
     ours, _ = asyncio.run(governed().ask(create_partitions, 37, 3, request))
-    assert ours.results[0].error_code == 37 and "3 partition(s)" in ours.results[0].error_message
+    assert ours.results[0].error_code == Code.INVALID_PARTITIONS and "3 partition(s)" in ours.results[0].error_message
 
 
 def dying(world: World) -> None:
@@ -251,38 +255,41 @@ def test_changes_whose_answer_died_with_the_controller_are_found_done() -> None:
     assert ours.results[0].error_code == 0 and len(created.partitions) == 5
     dying(world)
     ours, _ = asyncio.run(world.ask(delete_topics, 20, 5, DeleteTopicsRequest(topic_names=["new", "nope"])))
-    assert [(response.name, response.error_code) for response in ours.responses] == [("new", 0), ("nope", 3)]
+    assert [(response.name, response.error_code) for response in ours.responses] == [
+        ("new", 0),
+        ("nope", Code.UNKNOWN_TOPIC_OR_PARTITION),
+    ]
 
 
 def test_one_request_cannot_keep_the_controller_busy_for_long() -> None:
     world = World()
     names = [str(number) for number in range(world.config.limits.partitions + 1)]
     ours, _ = create(world, 7, *(CreatableTopic(name=name, num_partitions=1, replication_factor=1) for name in names))
-    assert {topic.error_code for topic in ours.topics} == {44} and len(ours.topics) == len(names)
+    assert {topic.error_code for topic in ours.topics} == {Code.POLICY_VIOLATION} and len(ours.topics) == len(names)
     request = CreatePartitionsRequest(
         topics=[CreatePartitionsTopic(name=name, count=2, assignments=None) for name in names]
     )
     ours, _ = asyncio.run(world.ask(create_partitions, 37, 3, request))
-    assert {result.error_code for result in ours.results} == {44}
+    assert {result.error_code for result in ours.results} == {Code.POLICY_VIOLATION}
     ours, _ = asyncio.run(world.ask(delete_topics, 20, 5, DeleteTopicsRequest(topic_names=names)))
-    assert {response.error_code for response in ours.responses} == {44}
+    assert {response.error_code for response in ours.responses} == {Code.POLICY_VIOLATION}
     large = [CreatableTopicConfig(name="x" * 5_000_000, value="")]
     ours, _ = create(world, 7, CreatableTopic(name="a", num_partitions=1, replication_factor=1, configs=large))
-    assert ours.topics[0].error_code == 44
+    assert ours.topics[0].error_code == Code.POLICY_VIOLATION
 
 
 def test_a_reason_that_quotes_the_client_fits_into_the_oldest_versions() -> None:
     long = "\x01" * 32_000  # its repr has four times as many characters
     ours, _ = create(governed(), 2, *[CreatableTopic(name=long, num_partitions=1, replication_factor=1)] * 2)
-    assert ours.topics[0].error_code == 42 and len(ours.topics[0].error_message) < 1_100
+    assert ours.topics[0].error_code == Code.INVALID_REQUEST and len(ours.topics[0].error_message) < 1_100
     ours, _ = asyncio.run(governed().ask(delete_topics, 20, 5, DeleteTopicsRequest(topic_names=[long])))
-    assert ours.responses[0].error_code == 3
+    assert ours.responses[0].error_code == Code.UNKNOWN_TOPIC_OR_PARTITION
     request = CreatePartitionsRequest(topics=[CreatePartitionsTopic(name=long, count=2, assignments=None)])
     ours, _ = asyncio.run(governed().ask(create_partitions, 37, 0, request))
-    assert ours.results[0].error_code == 3
+    assert ours.results[0].error_code == Code.UNKNOWN_TOPIC_OR_PARTITION
     config = CreatableTopicConfig(name="cleanup.policy", value="delete," * 1_000 + "delete")
     ours, _ = create(governed(), 2, CreatableTopic(name="a", num_partitions=1, replication_factor=1, configs=[config]))
-    assert ours.topics[0].error_code == 40
+    assert ours.topics[0].error_code == Code.INVALID_CONFIG
 
 
 def test_a_creation_is_repeated_while_the_controller_waits_for_nodes_of_a_cluster_that_starts() -> None:

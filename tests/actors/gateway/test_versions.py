@@ -8,6 +8,7 @@ from logeion.actors.gateway.dispatch import api_rows
 from logeion.actors.gateway.port.versions import Features, advertised, answer
 from logeion.wire.apis import APIS, OWN_KEYS_FROM, ApiVersionsRequest
 from tests.actors.wire_oracle import answered, received
+from tests.harness.error_codes import Code
 
 NAMED = ApiVersionsRequest(client_software_name="a-client", client_software_version="1.2.3")
 
@@ -74,5 +75,5 @@ def test_keys_that_are_not_advertised_are_not_listed_even_when_they_have_a_handl
 @pytest.mark.parametrize("name", ["", "-x", "a b", "x-", "ü"])
 def test_a_client_that_names_itself_improperly_is_told_so_from_version_3(name: str) -> None:
     strange = ApiVersionsRequest(client_software_name=name, client_software_version="1")
-    assert answer(strange, 3, {18}).error_code == 42
+    assert answer(strange, 3, {18}).error_code == Code.INVALID_REQUEST
     assert answer(strange, 2, {18}).error_code == 0

@@ -21,6 +21,7 @@ from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Done, Hello, Message, Ping, Pong, Refused, StateChanged
 from tests.actors.lanes.lane_table_world import run_by
 from tests.harness import async_polling
+from tests.harness.error_codes import Code
 
 
 @pytest.fixture(autouse=True)
@@ -48,7 +49,7 @@ class Server:
         if isinstance(message, Ping):
             lane.reply(request, Pong())
         elif isinstance(message, Done):
-            lane.reply(request, Refused(code=42, reason="not this", leader_epoch=7))
+            lane.reply(request, Refused(code=Code.INVALID_REQUEST, reason="not this", leader_epoch=7))
         elif isinstance(message, StateChanged) and message.state == "size":
             lane.reply(request, StateChanged(state=str(len(frame.view))))
         else:
@@ -90,7 +91,11 @@ async def test_questions_are_answered_or_refused_and_both_ends_know_each_other(s
     assert await lane.request(Ping(), timeout_s=5) == Pong()
     with pytest.raises(lanes.RefusedError) as refused:
         await lane.request(Done(), timeout_s=5)
-    assert (refused.value.code, refused.value.reason, refused.value.leader_epoch) == (42, "not this", 7)
+    assert (refused.value.code, refused.value.reason, refused.value.leader_epoch) == (
+        Code.INVALID_REQUEST,
+        "not this",
+        7,
+    )
     payload = [b"abc", memoryview(bytes(3_000_000))]
     assert await lane.request(StateChanged(state="size"), payload, timeout_s=5) == StateChanged(state="3000003")
     assert lane.peer is not None and lane.peer.actor == "test/1"

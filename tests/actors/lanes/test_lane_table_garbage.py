@@ -12,6 +12,7 @@ import pytest
 from logeion.actors.lanes import frames
 from logeion.actors.messages import LaneEnded, Ping, Pong, Refused
 from tests.actors.lanes.lane_table_world import RAW, World, run, run_by, said
+from tests.harness.error_codes import Code
 
 
 @pytest.mark.parametrize(
@@ -25,7 +26,7 @@ from tests.actors.lanes.lane_table_world import RAW, World, run, run_by, said
         said(1, RAW) + said(1, LaneEnded(reason="")) + said(1, RAW),
         said(5, RAW) + said(3, RAW),
         said(9, LaneEnded(reason="x")),
-        said(1, Refused(code=1, reason="x")),
+        said(1, Refused(code=Code.OFFSET_OUT_OF_RANGE, reason="x")),
         struct.pack(">IIQ", frames.HEADER_MAX + 1, 0, 3 << 32),
         struct.pack(">IIQ", 9, frames.PAYLOAD_MAX + 1, 3 << 32),
         struct.pack(">IIQ", 9, 0, 3 << 32) + b"\xc1",

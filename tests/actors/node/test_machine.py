@@ -11,6 +11,7 @@ from logeion.actors import messages as m
 from logeion.actors.kinds import BY_NODE
 from logeion.actors.metadata.image import ClusterCreated
 from logeion.actors.node.machine.events import Looked, Parted, Reported, Start, Stop, Tell
+from tests.harness.error_codes import Code
 
 from .host_world import GATEWAY, Host
 
@@ -230,7 +231,11 @@ def test_a_partition_that_fails_at_every_start_backs_off_and_goes_offline_with_i
     assert delays == sorted(delays)
     assert delays[-1] <= BY_NODE.longest_s + 0.1
     assert host.told[-1] == m.PartitionStopped(
-        topic_id=topic_id, partition=0, epoch=BY_NODE.failed_starts_max - 1, cause="orders-0: the disk is full", code=56
+        topic_id=topic_id,
+        partition=0,
+        epoch=BY_NODE.failed_starts_max - 1,
+        cause="orders-0: the disk is full",
+        code=Code.KAFKA_STORAGE_ERROR,
     )
     assert host.node.readiness.ready, "an offline partition keeps nobody waiting"
     host.elapse(BY_NODE.offline_s)

@@ -33,6 +33,7 @@ from tests.actors.partition.leader_world import (
     wait,
     with_3_behind,
 )
+from tests.harness.error_codes import Code
 
 # Fetches ------------------------------------------------------------------------------------------------------------
 
@@ -51,12 +52,12 @@ def test_a_parked_fetch_is_answered_with_what_is_appended_before_the_leader_has_
 def test_a_fetch_of_another_epoch_is_refused_with_the_epoch_that_is_led() -> None:
     machine = leader()
     assert (told(machine.fetched("x", fetch(2, 0, epoch=6), 0.0)).code, machine.progress.followers[2].lane) == (
-        74,
+        Code.FENCED_LEADER_EPOCH,
         None,
     )
-    assert told(machine.fetched("x", fetch(2, 0, epoch=8), 0.0)).code == 75
-    assert told(machine.fetched("x", fetch(4, 0), 0.0)).code == 9
-    assert told(machine.fetched("x", fetch(2, 0, broker_epoch=199), 0.0)).code == 77
+    assert told(machine.fetched("x", fetch(2, 0, epoch=8), 0.0)).code == Code.UNKNOWN_LEADER_EPOCH
+    assert told(machine.fetched("x", fetch(4, 0), 0.0)).code == Code.REPLICA_NOT_AVAILABLE
+    assert told(machine.fetched("x", fetch(2, 0, broker_epoch=199), 0.0)).code == Code.STALE_BROKER_EPOCH
 
 
 def test_a_fetch_waits_no_longer_than_it_asked_for() -> None:
@@ -134,9 +135,9 @@ def test_a_follower_that_ends_at_the_start_begins_anew_if_the_logs_cannot_be_com
 def test_an_offset_below_the_start_is_out_of_range_even_if_it_diverges() -> None:
     machine = leader(epochs=EpochCache([(3, 20), (7, 30)]), end=40, high_watermark=40, log_start=20)
     answer = told(machine.fetched("lane2", fetch(2, 15, last_epoch=2), 0.0))
-    assert (answer.code, answer.log_start, answer.diverging_epoch) == (1, 20, -1)
+    assert (answer.code, answer.log_start, answer.diverging_epoch) == (Code.OFFSET_OUT_OF_RANGE, 20, -1)
     beyond = told(machine.fetched("lane2", fetch(2, 50, last_epoch=-1), 0.0))
-    assert (beyond.code, beyond.end) == (1, 40)
+    assert (beyond.code, beyond.end) == (Code.OFFSET_OUT_OF_RANGE, 40)
 
 
 def test_a_follower_behind_is_sent_what_it_lacks_at_once() -> None:
@@ -316,7 +317,9 @@ def test_a_follower_that_lost_something_does_not_hear_of_the_watermark_while_it_
     effects = machine.fetched("again", fetch(2, 5, incarnation=2, wait_ms=400), 1.2)
     machine.altered(proposal(effects) and 1, 0, 1.2)
     said = [effect.message for effect in only(wait(machine, 2.0), Tell) if effect.lane == "again"]
-    assert [message.code for message in said if isinstance(message, m.LogFetched)] == [9] and len(said) == 1
+    assert [message.code for message in said if isinstance(message, m.LogFetched)] == [
+        Code.REPLICA_NOT_AVAILABLE
+    ] and len(said) == 1
 
 
 def test_a_follower_in_another_directory_is_another_replica() -> None:

@@ -12,6 +12,7 @@ from logeion.actors.lanes.lane import Lane
 from logeion.actors.partition import inspections, queries
 from logeion.wire.records import Record, build_batch
 from tests.actors.partition.test_leader import append, keyed, running, serving
+from tests.harness.error_codes import Code
 
 LARGE = build_batch([Record(0, 1, b"k", bytes(2**21), [("", None)] * 30_000), Record(1, 2, b"k", b"v")], codec=1)
 SMALL = keyed((b"k", b"v"))
@@ -37,7 +38,11 @@ async def test_questions_pass_a_large_batch_but_batches_and_a_new_writer_do_not(
         large, keyless, small = (ask(lane, append(), batch) for batch in (LARGE, build_batch([Record()]), SMALL))
         opened = ask(lane, m.OpenWriter(epoch=1, writer="g", incarnation=1))
         assert await answers_before(lane, large) > 20
-        assert [(await large).base_offset, (await keyless).code, (await small).base_offset] == [0, 87, 2]
+        assert [(await large).base_offset, (await keyless).code, (await small).base_offset] == [
+            0,
+            Code.INVALID_RECORD,
+            2,
+        ]
         assert (await opened).end == 3
         search = ask(lane, m.FindOffset(epoch=1, timestamp=2))
         assert await answers_before(lane, search) > 20 and (await search).offset == 1
@@ -48,9 +53,13 @@ async def test_batches_and_searches_past_the_limits_get_an_error_that_clients_re
     async with serving(tmp_path, cleanup_policy="compact") as (_service, lane, _ended):
         with patch.object(inspections, "BYTES_MAX", 1), patch.object(queries, "SLOW_JOBS_MAX", 1):
             taken, refused = await asyncio.gather(ask(lane, append(), LARGE), ask(lane, append(), SMALL))
-            assert (taken.base_offset, refused.code, (await ask(lane, append(), SMALL)).base_offset) == (0, 19, 2)
+            assert (taken.base_offset, refused.code, (await ask(lane, append(), SMALL)).base_offset) == (
+                0,
+                Code.NOT_ENOUGH_REPLICAS,
+                2,
+            )
             found, refused = await asyncio.gather(*(ask(lane, m.FindOffset(epoch=1, timestamp=2)) for _ in range(2)))
-            assert (found.offset, refused.code) == (1, 7)
+            assert (found.offset, refused.code) == (1, Code.REQUEST_TIMED_OUT)
 
 
 @running
@@ -66,7 +75,11 @@ async def test_no_batch_passes_one_of_its_producer_that_found_the_queue_full(tmp
         await send(0)
         with patch.object(inspections, "BYTES_MAX", 1):
             taken, refused = await asyncio.gather(send(1, 2**21), send(2))
-        assert (taken.base_offset, refused.code, (await send(3)).code) == (1, 19, 19)
+        assert (taken.base_offset, refused.code, (await send(3)).code) == (
+            1,
+            Code.NOT_ENOUGH_REPLICAS,
+            Code.NOT_ENOUGH_REPLICAS,
+        )
         assert [(await send(sequence)).base_offset for sequence in (2, 3)] == [2, 3]
 
 

@@ -29,6 +29,7 @@ from tests.actors.partition.leader_world import (
     wait,
     with_3_behind,
 )
+from tests.harness.error_codes import Code
 
 
 def test_a_follower_joins_once_it_has_all_that_is_committed_and_this_epochs_start() -> None:
@@ -239,7 +240,7 @@ def test_one_proposal_is_under_way_at_a_time_and_the_next_follows_its_answer() -
     assert proposal(machine.persisted("lane3", heard, 0.0)).isr == [1, 2, 3]
 
 
-@pytest.mark.parametrize("code", [107, 55])
+@pytest.mark.parametrize("code", [Code.INELIGIBLE_REPLICA, Code.OPERATION_NOT_ATTEMPTED])
 def test_a_proposal_refused_for_a_member_is_as_if_it_had_not_been_made(code: int) -> None:
     machine = leader([1])
     follow(machine, 2)
@@ -249,7 +250,16 @@ def test_a_proposal_refused_for_a_member_is_as_if_it_had_not_been_made(code: int
     assert machine.progress.isr.maximal == {1}
 
 
-@pytest.mark.parametrize("code", [74, 95, 42, 3, 100])
+@pytest.mark.parametrize(
+    "code",
+    [
+        Code.FENCED_LEADER_EPOCH,
+        Code.INVALID_UPDATE_VERSION,
+        Code.INVALID_REQUEST,
+        Code.UNKNOWN_TOPIC_OR_PARTITION,
+        Code.UNKNOWN_TOPIC_ID,
+    ],
+)
 def test_a_proposal_refused_because_we_are_late_is_pending_until_a_newer_slice(code: int) -> None:
     machine = leader([1])
     follow(machine, 2)
@@ -262,7 +272,7 @@ def test_a_proposal_refused_because_we_are_late_is_pending_until_a_newer_slice(c
     assert machine.isr == machine.progress.isr.maximal == {1, 2}
 
 
-@pytest.mark.parametrize("code", [0, 41, 7, 77])
+@pytest.mark.parametrize("code", [0, Code.NOT_CONTROLLER, Code.REQUEST_TIMED_OUT, Code.STALE_BROKER_EPOCH])
 def test_a_proposal_without_a_useful_answer_is_made_again_word_for_word(code: int) -> None:
     machine = leader([1])
     first = proposal(machine.fetched("lane2", fetch(2, 0), 0.0))
@@ -313,7 +323,7 @@ def test_a_node_that_is_no_replica_any_more_is_forgotten_and_a_new_one_is_fed() 
     moved = part([1, 2], partition_epoch=6, replicas=[1, 2, 4], peers={2: peer(2), 4: peer(4)}, applied=51)
     effects = machine.slice_changed(moved, 1.0)
     assert [drop.lane for drop in only(effects, Drop)] == ["lane3"]
-    assert told(machine.fetched("x", fetch(3, 0), 1.0)).code == 9
+    assert told(machine.fetched("x", fetch(3, 0), 1.0)).code == Code.REPLICA_NOT_AVAILABLE
     assert proposal(machine.fetched("lane4", fetch(4, 0, partition_epoch=6), 1.0)).isr == [1, 2, 4]
 
 
@@ -330,7 +340,7 @@ def test_another_epoch_ends_this_leadership(slice: m.Slice) -> None:
     assert answers(effects) == {"a": -6}
     assert [drop.lane for drop in only(effects, Drop)] == ["lane2", "lane3"]
     assert effects[-1] == Resigned() and machine.deadline is None
-    assert told(machine.fetched("x", fetch(2, 10), 1.0)).code == 6
+    assert told(machine.fetched("x", fetch(2, 10), 1.0)).code == Code.NOT_LEADER_OR_FOLLOWER
     assert answers(append(machine, 1.0, mail("b"))) == {"b": -6}
     assert machine.persisted("lane3", m.Persisted(epoch=7, incarnation=1, durable_end=10), 1.0) == []
     assert machine.tick(9.0) == []

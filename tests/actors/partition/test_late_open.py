@@ -26,6 +26,7 @@ from logeion.log.formats import names
 from logeion.log.formats.checkpoints import State
 from tests.actors.partition.test_leader import batch
 from tests.harness.async_polling import until
+from tests.harness.error_codes import Code
 from tests.harness.worker_parts import shared_of
 
 TOPIC = "a" * 32
@@ -210,7 +211,9 @@ def test_a_log_that_cannot_be_opened_ends_the_leader_with_the_status_of_a_lost_d
         lane.call(m.Watch(epoch=3, offset=-1), on_reply=lambda reply: None, timeout_s=60)
         await until(lambda: leader.system.statuses)  # type: ignore[attr-defined]
         assert leader.system.statuses == [EXIT_STORAGE]  # type: ignore[attr-defined]
-        assert [(message.state, bool(message.cause), message.code) for message in told] == [("failed", True, 56)]  # type: ignore[attr-defined]
+        assert [(message.state, bool(message.cause), message.code) for message in told] == [
+            ("failed", True, Code.KAFKA_STORAGE_ERROR)
+        ]  # type: ignore[attr-defined]
 
     in_world(tmp_path, body)
 

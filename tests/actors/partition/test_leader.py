@@ -25,6 +25,7 @@ from logeion.log.disk.files import Files
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 from logeion.wire.records import Record, build_batch
+from tests.harness.error_codes import Code
 from tests.harness.worker_parts import syncs_of
 
 TOPIC = "a" * 32
@@ -105,7 +106,7 @@ async def test_a_damaged_batch_is_refused_and_its_neighbours_are_not(tmp_path: P
             return_exceptions=True,
         )
         assert isinstance(good, m.Appended) and good.base_offset == 0
-        assert isinstance(refused, RefusedError) and refused.code == 2
+        assert isinstance(refused, RefusedError) and refused.code == Code.CORRUPT_MESSAGE
 
 
 @running
@@ -113,7 +114,7 @@ async def test_an_earlier_epoch_is_refused_with_the_one_that_leads_now(tmp_path:
     async with serving(tmp_path, epoch=4) as (_leader, lane, _ended):
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(epoch=3), [batch(b"late")], timeout_s=60)
-        assert (refused.value.code, refused.value.leader_epoch) == (6, 4)
+        assert (refused.value.code, refused.value.leader_epoch) == (Code.NOT_LEADER_OR_FOLLOWER, 4)
 
 
 @running
@@ -131,7 +132,7 @@ async def test_a_full_disk_is_a_retriable_error_after_which_appends_resume(tmp_p
         leader.log.active.store.files = full
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"no room")], timeout_s=60)
-        assert refused.value.code == 56 and "No space left" in refused.value.reason
+        assert refused.value.code == Code.KAFKA_STORAGE_ERROR and "No space left" in refused.value.reason
         leader.log.store.files = files
         leader.log.active.store.files = files
         reply = await lane.request(append(), [batch(b"after")], timeout_s=60)
@@ -183,7 +184,7 @@ async def test_a_new_configuration_counts_from_the_next_append_on(tmp_path: Path
         leader.configure({"max.message.bytes": "100"})
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"x" * 200)], timeout_s=60)
-        assert refused.value.code == 10
+        assert refused.value.code == Code.MESSAGE_TOO_LARGE
 
 
 def keyed(*pairs: tuple[bytes, bytes]) -> bytes:
@@ -288,7 +289,7 @@ async def test_a_fenced_log_ends_the_replica_even_if_a_full_disk_fenced_it(tmp_p
         leader.log.durability.fail(error)
         with pytest.raises(RefusedError) as refused:
             await lane.request(append(), [batch(b"never")], timeout_s=60)
-        assert refused.value.code == 56
+        assert refused.value.code == Code.KAFKA_STORAGE_ERROR
         assert ended == [error]
 
 

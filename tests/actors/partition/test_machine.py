@@ -20,6 +20,7 @@ from logeion.actors.partition.machine import Machine
 from logeion.log.formats.epochs import EpochCache
 from logeion.wire import errors
 from tests.actors.partition.leader_world import answers, append
+from tests.harness.error_codes import Code
 from tests.harness.kept_bytes import kept_bytes
 
 ALL, NONE, LEADER = -1, 0, 1
@@ -91,7 +92,7 @@ def test_an_append_of_another_epoch_is_refused_and_names_the_current_one(epoch: 
     assert len(effects) == 1
     answer = effects[0]
     assert isinstance(answer, Refuse)
-    assert (answer.message.code, answer.message.leader_epoch) == (6, 7)
+    assert (answer.message.code, answer.message.leader_epoch) == (Code.NOT_LEADER_OR_FOLLOWER, 7)
 
 
 def test_acks_of_2_is_no_such_thing() -> None:

@@ -21,6 +21,7 @@ from logeion.schemas.framing import VALUE_HEADER, prefix
 from logeion.wire.records import Record, build_batch
 from tests.actors.partition.test_inspections import answers_before, ask
 from tests.actors.partition.test_leader import append, running, serving
+from tests.harness.error_codes import Code
 
 WITH_REGISTRY = msgspec.convert({"registry": {"port": 0}}, Config)
 GUID = "00000000-0000-0000-0000-000000000007"
@@ -76,7 +77,7 @@ async def test_no_batch_passes_one_of_its_producer_that_the_registry_could_not_j
         first, second = world.send(prefix(1), sequence=0), world.send(None, sequence=1)
         lane, _, _ = await world.questions.get()
         lane.close()
-        assert [(await first).code, (await second).code] == [19, 19]
+        assert [(await first).code, (await second).code] == [Code.NOT_ENOUGH_REPLICAS, Code.NOT_ENOUGH_REPLICAS]
         assert "schema registry cannot check the records now" in (await first).reason
         again = [world.send(prefix(1), sequence=0), world.send(None, sequence=1)]
         await world.judge(1)
@@ -90,9 +91,13 @@ async def test_a_schema_that_only_the_missing_writer_could_judge_holds_up_no_oth
             unknown, again, good = world.send(prefix(9)), world.send(prefix(9)), world.send(prefix(1))
             await world.judge()
             lane, request, _ = await world.questions.get()
-            lane.reply(request, m.Refused(code=7, reason="no writer"))
+            lane.reply(request, m.Refused(code=Code.REQUEST_TIMED_OUT, reason="no writer"))
             assert [(await world.judge(1)).fresh for _ in range(2)] == [False, False]
-            assert [(await unknown).code, (await again).code, (await good).base_offset] == [19, 19, 0]
+            assert [(await unknown).code, (await again).code, (await good).base_offset] == [
+                Code.NOT_ENOUGH_REPLICAS,
+                Code.NOT_ENOUGH_REPLICAS,
+                0,
+            ]
         with patch.object(inspections, "LATE_S", -3600):
             assert "waited too long" in (await world.send(prefix(1))).reason
 
@@ -106,7 +111,10 @@ async def test_only_the_writers_word_refuses_a_record_and_the_refusal_names_it(t
         headers = [(VALUE_HEADER, prefix(2)), ("other", b""), (VALUE_HEADER, prefix(GUID))]
         refused = world.send(prefix(1), prefix(2), b"{}", Record(value=b"bare", headers=headers))
         await world.judge(GUID), await world.judge()
-        assert ((await refused).code, [number for number, _ in (await refused).records]) == (87, [1, 2])
+        assert ((await refused).code, [number for number, _ in (await refused).records]) == (
+            Code.INVALID_RECORD,
+            [1, 2],
+        )
         assert "2 of 4 records in the batch are refused: record 1: the value is refused: not" in (await refused).reason
 
 
@@ -132,9 +140,9 @@ async def test_the_leader_answers_others_while_it_reads_many_records_and_headers
 async def test_a_node_without_a_registry_refuses_and_one_whose_registry_is_away_lets_retry(tmp_path: Path) -> None:
     async with serving(tmp_path, logeion_value_payload_validation="true") as (_, lane, _ended):
         refused = await World(lane).send(prefix(1))
-        assert refused.code == 87 and "set registry.port" in refused.reason
+        assert refused.code == Code.INVALID_RECORD and "set registry.port" in refused.reason
         with patch.object(System, "config", WITH_REGISTRY):
-            assert (await World(lane).send(prefix(1))).code == 19
+            assert (await World(lane).send(prefix(1))).code == Code.NOT_ENOUGH_REPLICAS
 
 
 def test_confluents_and_redpandas_settings_mean_the_same() -> None:

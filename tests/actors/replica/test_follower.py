@@ -16,6 +16,7 @@ from logeion.log.disk.files import Files
 from logeion.wire.errors import StorageError
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until
+from tests.harness.error_codes import Code
 
 # For the tests in which a follower must leave the ISR.
 IMPATIENT = ReplicaSection(lag_time_max_ms=400, fetch_max_bytes=200_000)
@@ -69,7 +70,7 @@ async def test_with_too_few_in_sync_acks_all_is_refused_until_one_is_back(world:
     await world.lead(1, isr=[1])
     with pytest.raises(RefusedError) as refused:
         await world.append(batch(b"a"))
-    assert refused.value.code == 19
+    assert refused.value.code == Code.NOT_ENOUGH_REPLICAS
     world.follow(3)
     await until(lambda: world.isr == [1, 3])
     assert await world.append(batch(b"a")) == [0]
@@ -90,7 +91,7 @@ async def test_who_was_refused_for_want_of_replicas_does_not_go_on_behind_the_ga
     # It was on its way already, behind the one that was refused.
     with pytest.raises(RefusedError) as refused:
         await world.append(numbered(1))
-    assert refused.value.code == 19
+    assert refused.value.code == Code.NOT_ENOUGH_REPLICAS
     assert await world.append(numbered(0), numbered(1), numbered(2)) == [0, 1, 2]
 
 

@@ -16,6 +16,7 @@ from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.restart.tier import snapshot_at
 from tests.actors.replica.replica_world import World, batch, running
 from tests.harness.async_polling import until
+from tests.harness.error_codes import Code
 
 # Two such records fill a segment.
 VALUE = b"x" * 400
@@ -137,7 +138,7 @@ async def test_a_new_replica_waits_for_the_store_and_then_knows_the_old_producer
     own, follower = Tiering(world, 2), world.follow(2)
     state = {"log_start": 0, "remote_end": 8, "epochs": [(1, 0)]}
     for answer in (
-        m.Refused(code=56, reason="the store is down"),
+        m.Refused(code=Code.KAFKA_STORAGE_ERROR, reason="the store is down"),
         m.RemoteStateFound(**state, snapshot=b"damaged"),
         m.RemoteStateFound(**state, snapshot=snapshot_at(leader.log.store, 8, 0)),
     ):

@@ -23,6 +23,7 @@ from logeion.actors.runtime.topics import Topics
 from logeion.actors.tree.worker import WorkerShell
 from tests.actors.gateway.gateway_world import RECORDS
 from tests.actors.tree.test_worker import start, worker_in
+from tests.harness.error_codes import Code
 
 
 class Controller:
@@ -50,7 +51,7 @@ class Controller:
         elif isinstance(message, m.DescribeQuorum):
             self.asked += 1
             if self.committed is None:
-                lane.reply(request, m.Refused(code=41, reason="nobody leads the metadata quorum"))
+                lane.reply(request, m.Refused(code=Code.NOT_CONTROLLER, reason="nobody leads the metadata quorum"))
             else:
                 lane.reply(request, m.QuorumDescribed(leader=2, term=1, committed=self.committed, voters=[]))
 
