@@ -4,18 +4,21 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Iterable
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 import msgspec
 
-from logeion.wire.batch import BatchHeader, iter_headers, verify_crc
+from logeion.wire.batch import iter_headers
 from logeion.wire.errors import CorruptMessageError, LogeionError
 from logeion.wire.fields import ZERO_UUID
-from logeion.wire.records import Record, batch_records
+from logeion.wire.records import RAW, Form
 
+from .answers import DEFERRED_RECORDS_MAX, DEFERRED_RECORDS_MIN, Answer, Deferred, Piece
+from .answers import RECORDS_BYTES_MAX as RECORDS_BYTES_MAX
+from .answers import Aborted as Aborted
+from .answers import aborts as aborts
 from .progress import Progress
 
-RECORDS_BYTES_MAX = 256 * 1024 * 1024
 # The number of leader epoch changes that a position remembers.
 EPOCHS_MAX = 64
 
@@ -70,6 +73,7 @@ class Position:
         "moving",
         "next_fetch",
         "next_record",
+        "node",
         "out_of_range",
         "paused",
         "progress",
@@ -89,8 +93,7 @@ class Position:
         self.heard_at: float = 0.0  # when the last fetch that was answered without an error was sent
         self.gone: bool = False  # its fetched records must not be handed out any more
         self.paused: bool = False
-        # The batches of each answer, with the aborted transactions in them: (producer id, first offset).
-        self.batches: deque[tuple[memoryview, list[tuple[int, int]]]] = deque()
+        self.batches: deque[Answer] = deque()
         self.buffered: int = 0
         self.progress: Progress = Progress(offset)
         self.error: LogeionError | None = None  # raised once the records before it are handed out
@@ -99,6 +102,7 @@ class Position:
         # (first offset, leader epoch) of what was read. ``epoch`` is that of the record before ``offset``; -1: unknown.
         self.epochs: list[tuple[int, int]] = [(-1, epoch)]
         self.leader_epoch: int = -1  # of the leader that it is fetched from
+        self.node: int = -1  # that has sent the last records
         self.topic_id: str = ""
         self.doubtful: bool = False  # first ask that leader whether its log holds what was read
         self.remade: bool = False  # the topic was deleted and created again
@@ -158,7 +162,11 @@ class Position:
         self.high_watermark = high_watermark
         end, after = 0, self.next_fetch
         epochs, epoch = [], self.epochs[-1][1]
+        is_dense, surplus = True, 0
         for at, header in iter_headers(records):
+            surplus += header.count - DEFERRED_RECORDS_MIN
+            if not header.count == header.last_offset_delta + 1 <= DEFERRED_RECORDS_MAX:
+                is_dense = False
             end = at + header.size
             after = header.base_offset + header.last_offset_delta + 1
             if header.leader_epoch != epoch:
@@ -167,8 +175,9 @@ class Position:
         if epochs:
             self.epochs = [*self.epochs, *epochs][-EPOCHS_MAX:]
         if end:
+            can_defer = is_dense and surplus >= 0 and (self.stop_at is None or after <= self.stop_at)
+            self.batches.append(Answer(records[:end], self.next_fetch, list(aborted), can_defer))
             self.next_fetch = after
-            self.batches.append((records[:end], list(aborted)))
             self.buffered += end
         elif len(records) >= 17:
             raise CorruptMessageError(
@@ -176,61 +185,40 @@ class Position:
             )
         return end
 
-    def take(self) -> tuple[list[Record], int]:
-        """(the records of the next fetched answer, the bytes freed).
+    def take(self, piece: Piece, form: Form = RAW, defers: bool = False) -> tuple[list[Any] | Deferred, int]:
+        """(the next records of the first fetched answer, the bytes freed). The piece must not be full.
 
-        A fetch may begin inside a batch, so records before the position are dropped. If a batch cannot be read,
-        ``error`` is set: the records before the batch are handed out, and the position stays at the batch.
+        A fetch may begin inside a batch, so records before its offset are dropped. If a batch cannot be read, ``error``
+        is set: the records that were decoded before are handed out, and the position stays behind them.
         """
-        view, aborted = self.batches.popleft()
-        freed = len(view)
-        records: list[Record] = []
-        after = self.next_record
-        hidden = Aborted(aborted)
+        answer = self.batches[0]
+        freed, answer.size = answer.size, 0
+        records: list[Any] = []
+        deferred = Deferred(form) if defers and answer.can_defer else None
         try:
-            for at, header in iter_headers(view):
-                batch = view[at : at + header.size]
-                if hidden.shows(batch, header):
-                    verify_crc(batch, header)
-                    records += batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
-                after = header.next_offset
+            answer.decode(records, piece, form, deferred)
         except LogeionError as error:
-            error.args = (f"{self.tp.topic}[{self.tp.partition}]: {error}; to read on, seek to a later offset",)
-            self.error = error
-            freed += sum(len(later) for later, _ in self.batches)
+            self.fail(error)
+            freed = self.buffered
             self.batches.clear()
-            self.next_fetch = max(self.next_record, after)
-        self.buffered -= freed
-        if records and records[0].offset < self.next_record:
-            records = [record for record in records if record.offset >= self.next_record]
-        if self.stop_at is not None and after > self.stop_at:
+            self.next_fetch = max(self.next_record, answer.after)
+        if answer.is_done:
+            self.batches.popleft()
+        after = answer.after
+        if records and records[0].offset < answer.start:
+            records = [record for record in records if record.offset >= answer.start]
+        if self.stop_at is not None and after >= self.stop_at:
             records = [record for record in records if record.offset < self.stop_at]
             after = self.stop_at  # a commit must not pass the records that were left out
+            freed = self.buffered
+            self.batches.clear()
+        self.buffered -= freed
         if after > self.next_record:
-            self.progress.fetch(records[-1].offset + 1 if records else None, after)
+            self.progress.fetch(deferred.end if deferred else records[-1].offset + 1 if records else None, after)
             self.next_record = after
-        return records, freed
+        return deferred or records, freed
 
-
-class Aborted:
-    """The aborted transactions of a run of batches, each as (producer id, first offset)."""
-
-    def __init__(self, transactions: Iterable[tuple[int, int]]) -> None:
-        self._coming = sorted(transactions, key=lambda item: -item[1])
-        self._aborting: set[int] = set()
-
-    def shows(self, batch: memoryview, header: BatchHeader) -> bool:
-        """Whether a consumer sees this batch. Call it for every batch, in order."""
-        while self._coming and self._coming[-1][1] <= header.last_offset:
-            self._aborting.add(self._coming.pop()[0])
-        if header.is_control:
-            if header.producer_id in self._aborting and aborts(batch, header):
-                self._aborting.discard(header.producer_id)
-            return False
-        return not (header.producer_id in self._aborting and header.is_transactional)
-
-
-def aborts(batch: memoryview, header: BatchHeader) -> bool:
-    """Whether this control batch aborts its transaction. The marker's key is a version and a type, both i16."""
-    (marker, *_) = batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX) or (None,)
-    return marker is not None and marker.key is not None and marker.key[2:4] == b"\0\0"
+    def fail(self, error: LogeionError) -> None:
+        """Stops the partition at records that cannot be decoded."""
+        error.args = (f"{self.tp.topic}[{self.tp.partition}]: {error}; to read on, seek to a later offset",)
+        self.error = error

@@ -291,6 +291,14 @@ class Topic(Generic[K, V]):
 TopicName = str | Topic[Any, Any]
 
 
+def plain_decoders(topic: Topic[Any, Any]) -> tuple[Any, Any]:
+    """The functions that ``read`` applies to the bytes of a key and of a value; (None, None) if it may do more."""
+    if type(topic) is not Topic or topic.schemas:
+        return None, None
+    key, value = (bytes.decode if decode is _decode_text else decode for decode in (topic.decode_key, topic.coders[2]))
+    return key, value
+
+
 def name_of(topic: TopicName) -> str:
     """The name of a topic that is given as a ``Topic`` or as its name."""
     return topic.name if isinstance(topic, Topic) else topic

@@ -1,4 +1,4 @@
-"""The real setup.py, compiler and loader, on a package with one small compiled module."""
+"""The real setup.py, compiler and loader, on a package with one small compiled module and the decoder."""
 
 from __future__ import annotations
 
@@ -27,7 +27,9 @@ from tests.harness.tools import ROOT, require_tool
 
 FILES = {
     "logeion/__init__.py": "",
-    "logeion/compiled.txt": "# a section\nlogeion.actors.hot\n",
+    "logeion/compiled.txt": "# a section\nlogeion.actors.hot\nlogeion.wire.record_decoder\n",
+    "logeion/wire/__init__.py": "",
+    "logeion/wire/errors.py": "class CorruptMessageError(Exception): ...\nclass OversizedError(Exception): ...\n",
     "actors/__init__.py": "",
     "actors/cold.py": "from typing import Final\nSIZE: Final = 1\n",
     "actors/hot.py": "from .cold import SIZE\ndef size() -> int:\n    return SIZE\n",
@@ -57,6 +59,8 @@ def loaded(folder: Path, **variables: str) -> str:
 def project(folder: Path) -> Path:
     shutil.copytree(ROOT / "logeion/builds", folder / "logeion/builds")
     (folder / "actors").mkdir()
+    (folder / "logeion/wire").mkdir()
+    shutil.copy(ROOT / "logeion/wire/record_decoder.py", folder / "logeion/wire")
     (folder / "logeion/actors").symlink_to("../actors")
     for name, text in FILES.items():
         (folder / name).write_text(text)
@@ -114,6 +118,14 @@ class TestACompiledWheel:
         assert reason in (said := loaded(tmp_path)) and said.endswith(f"\nfunction {size}\n")
         assert reason in (said := loaded(tmp_path, LOGEION_BUILD="compiled")) and said.endswith("FAILED")
 
+    def test_gives_a_client_only_the_decoder_and_only_if_it_fits(self, wheel, tmp_path):
+        load = f"from logeion import builds; m = builds.load_decoder(); print(m and type(m.decode).__name__); {CALL}"
+        assert python(unpacked(wheel, tmp_path), "-Sc", load) == "builtin_function_or_method\nfunction 1\n"
+        assert python(tmp_path, "-Sc", load, LOGEION_BUILD="plain") == "None\nfunction 1\n"
+        for file in ("wire/record_decoder.py", "_compiled/hot__mypyc*", "_compiled/build.json"):
+            next(unpacked(wheel, tmp_path).glob(f"logeion/{file}")).write_text("# changed")
+            assert python(tmp_path, "-Sc", load) == "None\nfunction 1\n"
+
     def test_is_compiled_again_only_if_something_is_wrong(self, wheel, tmp_path):
         assert compiled(unpacked(wheel, tmp_path)) == "build: compiled\n"
         assert "no C compiler" in compiled(tmp_path, CFLAGS="", CC="no-such-cc")
@@ -127,7 +139,7 @@ class TestACompiledWheel:
         shutil.copytree(wheel.parent.parent / "cache", unpacked(wheel, tmp_path) / "cache")
         cold = tmp_path / "logeion/actors/cold.py"
         cold.write_text(cold.read_text() + "# a comment\n")
-        assert compiled(tmp_path) == f"translating 1 modules to C\n{CACHED}"
+        assert compiled(tmp_path) == f"translating 2 modules to C\n{CACHED}"
         assert "C files" in compiled(tmp_path, CFLAGS="-O0 -g")
         assert compiled(tmp_path) == CACHED
 
@@ -262,6 +274,21 @@ def test_what_a_host_lacks_is_named_and_it_gets_no_advice_to_compile(monkeypatch
     monkeypatch.setattr(name, value)
     assert reason in support.obstacle()
     assert support.advice("plain (nothing has been compiled)") == ""
+
+
+def test_a_client_decodes_a_large_answer_with_the_installed_build():
+    script = """
+from logeion.client.answers import Answer, Piece
+from logeion.wire import batch, records
+for size in (10, 20_000):
+    found, sent = [], [records.Record(0, 1, None, bytes(size), [("a", b"b")])]
+    Answer(memoryview(records.build_batch(sent)), 0, []).decode(found, Piece(), records.RAW)
+    print(found == sent, type(records._decode).__name__, type(batch.read_header).__name__)
+"""
+    small, large = python(ROOT, "-c", script).splitlines()
+    assert small == "True function function"
+    # After an edit of another module, only the decoder is up to date.
+    assert large == "True builtin_function_or_method function" or (builds.flaw() and large == small)
 
 
 def test_developers_have_the_mypyc_that_builds():

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections import deque
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Generic, TypeVar, Unpack
 
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
-from logeion.wire.records import Record as RawRecord
 
 from .. import clock, crashes, telemetry
 from ..arguments import checked_argument, checks_arguments
@@ -19,6 +17,7 @@ from ..consumer.consumer import EARLIEST, LATEST, Consumer
 from ..consumer.controls import Controls
 from ..consumer.group_offsets import GroupOffsets
 from ..consumer.groupless import Groupless
+from ..consumer.handout import Ends, Gathered, Handout
 from ..consumer.joining import member_of
 from ..consumer.life import Event, Life, State
 from ..consumer.member import Callback, Member
@@ -32,7 +31,7 @@ from ..net.retries import advise
 from ..positions import Position, TopicPartition
 from ..producer.producer import Producer
 from ..producer.transaction_offsets import TransactionSource
-from ..registry.readers import Readers, SchemaNeededError
+from ..registry.readers import Readers
 from ..settings import ConsumerSettings, FetchSettings, checked
 from ..topics import DecodeError, Record, Topic, TopicName, dead_letter_headers, raw_topic
 
@@ -43,11 +42,6 @@ T = TypeVar("T")
 PLACING_S = 1.0
 # How often a member at the end of its partitions asks whether the group will give it more.
 SETTLING_S = 0.25
-
-# (the record's Position, the record as fetched, the record as handed out)
-Taken = tuple[Position, RawRecord, Record[K, V]]
-# By partition, the offset after the last record that was handed out.
-Ends = dict[TopicPartition, int]
 
 
 class Batch(list[Record[K, V]]):
@@ -100,8 +94,6 @@ class Subscriber(Generic[K, V]):
         self._cluster = cluster
         self._topics = {topic.name: topic for topic in topics}
         self._readers = Readers(cluster)
-        self._reads = {topic.name: self._readers.of(topic) for topic in topics}
-        self._lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
         self._group: str | None = taken.get("group_id")
         self._until_end = taken.get("until") == "end"
         self._reset = taken.setdefault("auto_offset_reset", "earliest" if self._until_end else "latest")
@@ -110,24 +102,11 @@ class Subscriber(Generic[K, V]):
         fetch = {name: value for name, value in taken.items() if name in FetchSettings.__annotations__}
         self._consumer = Consumer(cluster, **fetch)
         self._consumer.endless = True
-        self._chunks: deque[tuple[Position, deque[RawRecord]]] = deque()
-        # The positions whose records the program is working on.
-        self._in_use: set[Position] = set()
-        self._ends: Ends = {}  # as of the last batch or ``finish``; each batch gets a copy for its ``commit``
-        self._ends_drops = 0  # the consumer's ``drops`` when ``_ends`` was last made anew
-        self._tracks = self._group is not None  # whether finished records can be committed
-        self._skips = any(topic.policy != "raise" for topic in topics)  # then batches need their progress, too
-        # Records of plain bytes topics are made without ``Topic.read``, which a subclass of Topic may override.
-        self._made: Any = Record
-        self._raw = {topic.name for topic in topics if topic.is_raw and type(topic) is Topic}
-        self._stopped = False
-        self._dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record
         self._dead_letters: Producer | None = None
         self._started = self._placed = False
         self._steps: dict[str, asyncio.Task[Any]] = {}
         self.closing: Closing = Closing("consumer")
         self._spans = HandedSpans(self._group)
-        telemetry.LAG.watch(self._lag)
         self.member: Member | None = None
         self._assigner: Member | Groupless
         callbacks = on_assigned, on_revoked, on_lost
@@ -138,6 +117,8 @@ class Subscriber(Generic[K, V]):
         else:
             self._life = Life(float("inf"), clock.now())
             self._assigner = Groupless(cluster, self._consumer, self._life, self._topics, self._reset)
+        self._handout = Handout(self._consumer, self._life, self._readers, topics, self._group)
+        telemetry.LAG.watch(self._lag)
 
     async def __aenter__(self) -> Subscriber[K, V]:
         async with self.closing.while_open():
@@ -184,7 +165,7 @@ class Subscriber(Generic[K, V]):
     def subscribe(self, topics: Sequence[Topic[K, V]]) -> None:
         """Internal: reads these topics from now on, and those among them that are new from their beginning."""
         self._topics |= {topic.name: topic for topic in topics}
-        self._reads |= {topic.name: self._readers.of(topic) for topic in topics}
+        self._handout.add_topics(topics)
         self._assigner.subscribe(topic.name for topic in topics)
 
     def __aiter__(self) -> AsyncIterator[Record[K, V]]:
@@ -234,33 +215,46 @@ class Subscriber(Generic[K, V]):
         most = self.max_records if max_records is None else max_records
         if most < 1:
             raise ConfigError(f"max_records={most}: a batch has at least 1 record")
-        self.finish()
-        gathered: list[Taken[K, V]] = []
+        handout, gathered = self._handout, Gathered()
+        handout.finish()
         until: float | None = None
+        had = 0
         try:
-            while len(gathered) < most:
-                if self._gather(gathered, most):
+            while gathered.count < most:
+                if handout.gather(gathered, most):
                     continue
                 now = clock.now()
-                if gathered:
+                if gathered.count:
                     until = now + max_wait if until is None else until
-                    if now >= until or self._stopped or not self._life.rules.hands_out or self._consumer.finished:
+                    if gathered.is_stopped or not self._life.rules.hands_out or self._consumer.finished:
                         break
-                    drops = self._consumer.drops
+                    # Records that have arrived belong to the batch, also if they are not decoded yet.
+                    if now >= until and not (self._consumer.has_more and gathered.count > had):
+                        break
+                    drops, had = self._consumer.drops, gathered.count
                     await self.fill(until - now, idle=False)
                     if self._consumer.drops != drops:  # by another task's seek, or a lost partition
-                        gathered = [taken for taken in gathered if self._successor(taken[0]) is not None]
+                        handout.drop_outdated(gathered)
                 else:
                     await self.fill()
                     if self._at_end:
                         break
         except BaseException:
-            self._put_back(gathered)
+            handout.put_back(gathered)
             raise
-        if self._ends_drops != self._consumer.drops:  # an end from before a seek or a reset could cover later batches
-            self._ends_drops = self._consumer.drops
-            self._ends = {at.tp: max(at.progress.handed, at.progress.finished) for at in self._consumer.positions}
-        return Batch(self._hand_out(gathered), self, self._ends.copy())
+        handout.renew_ends()
+        return Batch(handout.hand_out(gathered), self, handout.ends.copy())
+
+    # The steps of iterating. They run on the thread of the program's own loop.
+
+    def full_batch(self, max_records: int | None) -> Batch[K, V] | None:
+        """Internal: ``next_batch`` if that needs no wait, and no rebalance is under way. Else None."""
+        handout, most = self._handout, self.max_records if max_records is None else max_records
+        if self._life.state is not State.READING or not handout.has_public(most):
+            return None
+        handout.finish()
+        handout.renew_ends()
+        return Batch(self.ready_batch(most), self, handout.ends.copy())
 
     def ready_batch(self, max_records: int) -> list[Record[K, V]]:
         """Internal: up to ``max_records`` records that are already fetched. Records handed out before count as
@@ -268,69 +262,14 @@ class Subscriber(Generic[K, V]):
 
         Raises what ``take`` raises.
         """
-        self.finish()
-        gathered: list[Taken[K, V]] = []
+        handout, gathered = self._handout, Gathered()
+        handout.finish()
         try:
-            self._gather(gathered, max_records)
+            handout.gather(gathered, max_records)
         except BaseException:
-            self._put_back(gathered)
+            handout.put_back(gathered)
             raise
-        return self._hand_out(gathered)
-
-    def _gather(self, gathered: list[Taken[K, V]], most: int) -> bool:
-        """Moves fetched records to ``gathered``; returns whether there were any.
-
-        A record that cannot be decoded raises its error only after the records before it are handed out.
-        """
-        had = len(gathered)
-        self._stopped = False
-        try:
-            while len(gathered) < most:
-                # A fast path for topics of plain bytes, without a call for each record.
-                while (chunk := self._chunk()) is not None and chunk[0].tp.topic in self._raw:
-                    position, records = chunk
-                    tp, pop = position.tp, records.popleft
-                    for _ in range(min(most - len(gathered), len(records))):
-                        raw = pop()
-                        record = self._made(*tp, raw.offset, raw.timestamp, raw.key, raw.value, raw.headers)
-                        gathered.append((position, raw, record))
-                    position.progress.gathered = gathered[-1][1].offset + 1
-                    if len(gathered) == most:
-                        return True
-                if (found := self._next()) is None:
-                    break
-                gathered.append(found)
-        except Exception:
-            if not gathered:
-                raise
-            self._stopped = True  # the next batch raises the same error again
-        return len(gathered) > had
-
-    def _hand_out(self, gathered: Sequence[Taken[K, V]]) -> list[Record[K, V]]:
-        if self._tracks or self._skips:
-            for position, last in {position: raw for position, raw, _ in gathered}.items():
-                position.progress.handed = self._ends[position.tp] = last.offset + 1
-                self._in_use.add(position)
-        return [record for _, _, record in gathered]
-
-    def _successor(self, position: Position) -> Position | None:
-        """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""
-        current = self._consumer.at(position.tp)
-        return current if current is not None and current.progress is position.progress else None
-
-    def _put_back(self, gathered: Sequence[Taken[K, V]]) -> None:
-        firsts = {position.progress: (position, raw.offset) for position, raw, _ in reversed(gathered)}
-        for position, offset in firsts.values():
-            current = self._successor(position)
-            if current is not None and not current.gone and (current.paused or current is not position):
-                self._read_again(current, offset)
-        for position, raw, _ in reversed(gathered):
-            if self._chunks and self._chunks[0][0] is position:
-                self._chunks[0][1].appendleft(raw)
-            else:
-                self._chunks.appendleft((position, deque([raw])))
-
-    # The steps of iterating. They run on the thread of the program's own loop.
+        return handout.hand_out(gathered)
 
     def fetched(self) -> Iterator[Record[K, V]]:
         """Internal: yields the records that are already fetched; then call ``fill``.
@@ -338,45 +277,7 @@ class Subscriber(Generic[K, V]):
         A record counts as finished when the next one is asked for. Raises DecodeError, and again at every call until
         the program seeks past the record.
         """
-        tracks, life, in_use, now, make = self._tracks, self._life, self._in_use, clock.now, self._made
-        while True:
-            # The same as repeated calls of ``take``, inlined for speed.
-            while (chunk := self._chunk()) is not None:
-                if in_use:
-                    self.finish()
-                position, records = chunk
-                tp, progress = position.tp, position.progress
-                topic, partition = tp
-                raw_topic, read, pop = topic in self._raw, self._reads[topic], records.popleft
-                while records and not (position.gone or position.paused):
-                    raw = records[0]
-                    offset = raw.offset
-                    if raw_topic:
-                        record = make(topic, partition, offset, raw.timestamp, raw.key, raw.value, raw.headers)
-                    else:
-                        try:
-                            record = read(tp, raw)
-                        except (DecodeError, SchemaNeededError):
-                            break  # ``take`` below applies the topic's error policy, or has ``fill`` get the schema
-                    pop()
-                    if not tracks:
-                        yield record
-                        continue
-                    progress.handed = end = offset + 1
-                    in_use.add(position)
-                    yield record
-                    if end > progress.finished:
-                        progress.finished = end
-                    life.asked_at = now()
-                    if not life.rules.hands_out:
-                        return
-                else:
-                    continue
-                break
-            taken = self.take()
-            if taken is None:
-                return
-            yield taken
+        return self._handout.fetched()
 
     here = fetched  # the name in earlier releases
 
@@ -386,70 +287,11 @@ class Subscriber(Generic[K, V]):
         Records handed out before count as finished. Raises DecodeError, and again at every call until the program seeks
         past the record.
         """
-        if self._in_use:
-            self.finish()
-        if (found := self._next()) is None:
-            return None
-        position, _, record = found
-        position.progress.handed = position.progress.gathered
-        if self._tracks:
-            self._in_use.add(position)
-        return record
-
-    def _chunk(self) -> tuple[Position, deque[RawRecord]] | None:
-        """The position and fetched records to take the next record from; None if no record may be handed out now."""
-        if self.member is not None:
-            self._life.asked_at = clock.now()
-        if self._dead is not None or not self._life.rules.hands_out:
-            return None  # keep the chunks: ``position`` reads them while the consumer is being closed
-        chunks = self._chunks
-        while chunks:
-            position, records = chunks[0]
-            if records and not (position.gone or position.paused):
-                return chunks[0]
-            chunks.popleft()
-        return None
-
-    def _next(self) -> Taken[K, V] | None:
-        """Takes the next record out of the fetched ones, and applies its topic's ``on_decode_error`` policy.
-
-        If the policy is to raise, raises DecodeError and leaves the record in. A record whose schema is not fetched
-        yet stays in, too.
-        """
-        self._lacking = None
-        while (chunk := self._chunk()) is not None:
-            position, records = chunk
-            raw, tp = records[0], position.tp
-            try:
-                record = self._reads[tp.topic](tp, raw)
-            except SchemaNeededError as lacking:
-                self._lacking = lacking
-                return None
-            except DecodeError as error:
-                if not position.progress.has_skipped(raw.offset):
-                    topic = self._topics[tp.topic]
-                    telemetry.FAILED.add(1, self._group or "", topic.name, telemetry.error_type(error))
-                    if topic.policy == "raise":
-                        raise
-                    if topic.policy == "dead-letter":
-                        self._dead = position, error
-                        return None
-                    position.progress.skip(raw.offset)
-                records.popleft()
-                continue
-            records.popleft()
-            position.progress.gathered = raw.offset + 1
-            return position, raw, record
-        return None
+        return self._handout.take()
 
     def finish(self) -> None:
         """Internal: marks all records handed out so far as finished."""
-        if self._in_use:
-            # A copy: ``close`` may run in another thread, or in a signal handler that interrupts this loop.
-            for position in tuple(self._in_use):
-                progress = position.progress
-                progress.finished = self._ends[position.tp] = progress.handed
-            self._in_use.clear()
+        self._handout.finish()
 
     async def fill(self, timeout_s: float | None = None, *, idle: bool = True) -> None:
         """Internal: waits until there is a record to take, the consumer is ``at_end``, or ``timeout_s`` is over.
@@ -481,8 +323,8 @@ class Subscriber(Generic[K, V]):
                 if isinstance(error, UnknownTopicOrPartitionError) or not advise(error).retry:
                     raise
                 return  # an outage: the next read tries again
-        if self._dead is not None:
-            self._buried(*await self._step(self._bury, *self._dead))
+        if self._handout.dead is not None:
+            self._handout.skip_dead(*await self._step(self._bury, *self._handout.dead))
         elif not idle:
             await self._fetch(idle=False)
         else:
@@ -500,7 +342,7 @@ class Subscriber(Generic[K, V]):
 
     @property
     def _has_read_all(self) -> bool:
-        return self._consumer.finished and not any(records and not at.gone for at, records in self._chunks)
+        return self._consumer.finished and self._handout.is_empty
 
     async def _final_assignment(self) -> list[TopicPartition] | None:
         """The member's partitions, once the group moves none. A member that ended sooner could leave some unread."""
@@ -520,19 +362,20 @@ class Subscriber(Generic[K, V]):
         return self._at_end
 
     async def _fetch(self, *, idle: bool) -> None:
-        if (lacking := self._lacking) is not None:
-            self._lacking = None
+        if (lacking := self._handout.lacking) is not None:
+            self._handout.lacking = None
             await self._readers.fetch(lacking)
             return
+        self._handout.report_damage()
         if self.ready and self._life.rules.hands_out:
             return  # left over from before a rebalance
-        for position, records in await self._consumer.getchunks(idle=idle):
+        for position, records in await self._consumer.getchunks(idle=idle, public=self._handout.public):
             self._readers.forget_unknown()
-            self._chunks.append((position, deque(records)))
+            self._handout.add(position, records)
             telemetry.CONSUMED.add(len(records), self._group or "", position.tp.topic)
 
     def _lag(self) -> telemetry.Samples:
-        waiting = {position: len(records) for position, records in self._chunks.copy()}
+        waiting = self._handout.counts()
         lags: dict[telemetry.Labels, float] = {}
         for at in self._consumer.positions:
             if at.high_watermark >= 0 and not at.gone:
@@ -549,12 +392,6 @@ class Subscriber(Generic[K, V]):
         await self._dead_letters.send(topic.dead_letters, raw.value, raw.key, headers=dead_letter_headers(error))
         return position, error
 
-    def _buried(self, position: Position, error: DecodeError) -> None:
-        self._dead = None
-        position.progress.skip(error.raw.offset)
-        if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is error.raw:
-            self._chunks[0][1].popleft()
-
     @checks_arguments
     def assign(
         self, positions: Mapping[TopicPartition, int], epochs: Mapping[TopicPartition, int] | None = None
@@ -563,7 +400,7 @@ class Subscriber(Generic[K, V]):
 
         ``epochs`` are the leader epochs of the records before those offsets, where known.
         """
-        self._started = self._placed = self._tracks = True
+        self._started = self._placed = self._handout.tracks = True
         self._life.on(Event.START, clock.now())
         self._life.on(Event.SETTLE, clock.now())
         for tp in self._consumer.assignment:
@@ -582,11 +419,8 @@ class Subscriber(Generic[K, V]):
         return self._position(tp)
 
     def _position(self, tp: TopicPartition) -> int:
-        now = self._consumer.at(tp)
-        for position, records in self._chunks.copy():  # a callback's thread may ask while the program reads
-            if position is now and records:
-                return records[0].offset
-        return self._consumer.position(*tp)
+        waiting = self._handout.next_offset(self._consumer.at(tp))
+        return self._consumer.position(*tp) if waiting is None else waiting
 
     @checks_arguments
     async def end_offsets(self, *partitions: TopicPartition) -> dict[TopicPartition, int]:
@@ -634,7 +468,12 @@ class Subscriber(Generic[K, V]):
     def ready(self) -> bool:
         """Internal: whether ``take`` probably has a record: whether it can be decoded is only known once it is
         taken."""
-        return any(records and not at.gone and not at.paused for at, records in self._chunks)
+        return self._handout.ready
+
+    @property
+    def handout(self) -> Handout[K, V]:
+        """Internal: the fetched records that wait for the program."""
+        return self._handout
 
     @property
     def controls(self) -> Controls:
@@ -682,7 +521,7 @@ class Subscriber(Generic[K, V]):
         for position in self._consumer.positions:
             tp, handed = position.tp, position.progress.handed
             end = ends.get(tp, -1)
-            if handed > end or self._ends.get(tp, -1) != end:
+            if handed > end or self._handout.ends.get(tp, -1) != end:
                 limits[tp] = end
             elif self.commits_current:
                 position.progress.finish(handed)
@@ -708,8 +547,8 @@ class Subscriber(Generic[K, V]):
             raise KeyError(tp)
 
     def _seek(self, tp: TopicPartition, offset: int) -> None:
-        if self._dead is not None and self._dead[0].tp == tp:
-            self._dead = None
+        if self._handout.dead is not None and self._handout.dead[0].tp == tp:
+            self._handout.dead = None
         self._at_end = False
         self._consumer.seek(tp, offset)
 
@@ -757,17 +596,10 @@ class Subscriber(Generic[K, V]):
         self._life.controls.pause(partitions, paused, assigned)
         for tp in (partitions or assigned) if assigned else ():
             # Fetched records that are not handed out yet are dropped here, and fetched again after ``resume``.
-            left = next(
-                (records[0].offset for at, records in self._chunks if at.tp == tp and not at.gone and records), -1
-            )
-            before = self._consumer.at(tp)
-            if paused and left >= 0 and before is not None:
-                self._read_again(before, left)
+            left = self._handout.next_offset(before := self._consumer.at(tp))
+            if paused and left is not None and before is not None and not before.gone:
+                self._handout.read_again(before, left)
             self._consumer.pause(tp, paused)
-
-    def _read_again(self, before: Position, offset: int) -> None:
-        """Fetches the partition again from ``offset``. Finished records and those handed out keep their state."""
-        self._consumer.place(before.tp, offset).follow(before)
 
     async def close(self) -> None:
         """Commits the finished records (not the current one), leaves the group and stops reading.

@@ -11,8 +11,9 @@ from typing import Any, Generic, TypeVar, Unpack, overload
 from logeion.wire.errors import LogeionError
 
 from .. import clock, crashes, instance, telemetry
-from ..aio.subscriber import Ends, Subscriber, check_callbacks, typed
+from ..aio.subscriber import Subscriber, check_callbacks, typed
 from ..arguments import checked_argument, checks_arguments
+from ..consumer.handout import Ends
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
 from ..consumer.tasks import begin, result_of
@@ -171,6 +172,8 @@ class Consumer(Generic[K, V]):
         self._watched_group = settings.get("group_id") if instance.name() else None
         self._spans = HandedSpans(settings.get("group_id"))
         self._started = False
+        self._handout = self._core.handout
+        self._polls_directly = False  # a ``poll`` has started the consumer, and has no span or crash to note
         # ``close`` waits for a callback that runs, and then for ``on_revoked``.
         self._callbacks_s = 2 * settings.get("max_poll_interval_ms", 300_000) / 1000 if any(callbacks) else 0.0
         self._closed = False  # set once closing is complete
@@ -215,7 +218,8 @@ class Consumer(Generic[K, V]):
         self._core.usable()
         with self._core.closing:
             self._start()
-            while batch := self._background.run(self._core.next_batch(max_records, max_wait)):
+            core, run = self._core, self._background.run
+            while batch := core.full_batch(max_records) or run(core.next_batch(max_records, max_wait)):
                 yield from self._spans.around([Batch(batch, self, batch._ends)], self._spans.begin_batch)
 
     def poll(self, timeout: float | None = 0.0) -> Record[K, V] | None:
@@ -229,10 +233,14 @@ class Consumer(Generic[K, V]):
         """
         if type(timeout) is not float and type(timeout) is not int:  # ``checks_arguments`` is too slow for each record
             timeout = checked_argument("poll(): timeout", timeout, float | None)
-        self._core.closing.check()
-        with self._core.closing:
-            self._start()
-        record = self._core.take()
+        if not self._polls_directly or telemetry.tracer is not None or self._core.closing.begun:
+            self._core.closing.check()
+            with self._core.closing:
+                self._start()
+            self._polls_directly = telemetry.tracer is None and self._watched_group is None
+        record = self._handout.take()
+        if record is not None and self._polls_directly:
+            return record
         until = None if timeout is None else clock.now() + timeout
         while record is None:
             with self._core.closing:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Coroutine, Iterable, Mapping
+import contextlib
+from collections import deque
+from collections.abc import AsyncIterator, Container, Coroutine, Iterable, Mapping
 from types import TracebackType
 from typing import Any, cast
 
@@ -17,9 +19,10 @@ from logeion.wire.errors import (
     UnknownTopicOrPartitionError,
     for_code,
 )
-from logeion.wire.records import Record
+from logeion.wire.records import RAW, Record
 
 from .. import clock
+from ..answers import Piece
 from ..arguments import checks_arguments
 from ..errors import ClosedError, refusal
 from ..forks import watch
@@ -27,6 +30,7 @@ from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.retries import advise
 from ..positions import Position, Start, TopicPartition, are_ids, by_topic
+from ..topics import Record as PublicRecord
 from ..topics import TopicName, name_of
 from .fetch_session import FetchSession
 from .read_replicas import ReadReplicas
@@ -75,6 +79,7 @@ class Consumer:
         self._fetch_max_wait_ms = fetch_max_wait_ms
         self._fetch_max_bytes = fetch_max_bytes
         self._max_partition_fetch_bytes = max_partition_fetch_bytes
+        self._partition_buffer_bytes = 2 * max_partition_fetch_bytes
         self._buffer_bytes = buffer_bytes
         self._resets = Resets(cluster, auto_offset_reset, self.offsets)
         self._isolation = ISOLATION[isolation_level]
@@ -86,11 +91,14 @@ class Consumer:
         self.endless = False  # True: more partitions may be assigned later, so reading never finishes
         self.ends: dict[TopicPartition, int] | None = None  # if set, where every partition stops; 0 if it is not named
         self.drops: int = 0  # how often a Position was dropped or replaced
+        self.has_more: bool = False  # the last read has ended at a full piece
+        self._turns: deque[Position] = deque()  # in a round, each partition hands out one answer
         self._buffered = 0
         self._fetchers: dict[int, asyncio.Task[None]] = {}
         self._sessions: dict[int, FetchSession] = {}
         self._arrived = asyncio.Event()
         self._wanted = asyncio.Event()
+        self._changed = asyncio.Event()  # a full partition may have room again
         self._error: LogeionError | None = None
         self._keeper: asyncio.Task[None] | None = None
         self._stopped = asyncio.Event()
@@ -283,7 +291,7 @@ class Consumer:
 
     @checks_arguments
     async def getmany(self, *, timeout_s: float | None = None) -> dict[TopicPartition, list[Record]]:
-        """Waits for records and returns them by partition, in order of their offsets.
+        """Waits for records and returns them by partition, in order of their offsets: at most 2,000 at a time.
 
         Returns an empty dict if all partitions are ``finished``, after ``timeout_s`` seconds (None: no limit), or if
         the consumer is closed meanwhile. Raises KafkaError if fetching fails for good, CorruptMessageError, and
@@ -292,19 +300,32 @@ class Consumer:
         return {position.tp: records for position, records in await self.getchunks(timeout_s=timeout_s)}
 
     async def getchunks(
-        self, *, timeout_s: float | None = None, idle: bool = True
-    ) -> list[tuple[Position, list[Record]]]:
+        self,
+        *,
+        timeout_s: float | None = None,
+        idle: bool = True,
+        bounded: bool = True,
+        public: Container[str] | None = None,
+    ) -> list[tuple[Position, Any]]:
         """Internal: the records of ``getmany``, each list with its Position.
 
         Records are outdated once their ``Position.gone`` is set. ``idle`` says that the program has finished all of its
         records. Only then may a position move to the offset that a reset has chosen: a commit of that offset would
-        otherwise skip records that the program is still working on.
+        otherwise skip records that the program is still working on. Unless ``bounded``, each partition gives all
+        records of one fetch.
+
+        ``public`` is for a ``Handout``: those topics are decoded straight to ``logeion.Record``, and a ``Deferred`` may
+        stand in for the list of any topic.
         """
         self._cluster.check_here()
         if self._stopped.is_set():
             raise ClosedError("the consumer was closed", "create another consumer")
         until = None if timeout_s is None else clock.now() + timeout_s
         while not self._stopped.is_set():
+            if self.has_more:
+                self.has_more = False
+                await asyncio.sleep(0)  # other tasks run between the pieces of a backlog
+                continue
             if self._error is not None:
                 raise self._error
             if idle and self._resets.ready:
@@ -314,20 +335,11 @@ class Consumer:
                             anew.progress.replace(before.progress)
                         self._put(anew)
             self._raise_trouble()
-            found = []
-            for position in self._positions.values():
-                if position.paused or position.tp in self.held:
-                    continue
-                # An answer may hold only markers or aborted records. Nothing announces the answers behind it again.
-                while position.batches:
-                    records, freed = position.take()
-                    self._buffered -= freed
-                    if records:
-                        found.append((position, records))
-                        break
-            if found:
-                self._wanted.set()
+            piece = Piece(bounded=bounded)
+            if found := self._decode(piece, public):
                 return found
+            if piece.is_full:  # of records before the position
+                continue
             self._raise_trouble()  # ``take`` may have found an unreadable batch
             if self.finished:
                 return []
@@ -339,6 +351,36 @@ class Consumer:
             except TimeoutError:
                 break
         return []
+
+    def _decode(self, piece: Piece, public: Container[str] | None) -> list[tuple[Position, Any]]:
+        """Goes on with the round until the piece is full. Begins a new round if the old one has no records left."""
+        found: list[tuple[Position, Any]] = []
+        turns, is_new = self._turns, False
+        while not piece.is_full:
+            if not turns:
+                if found or is_new:
+                    break
+                turns += [position for position in self._positions.values() if position.batches]
+                is_new = True
+                continue
+            position = turns[0]
+            tp = position.tp
+            if not position.batches or position.gone or position.paused or tp in self.held:
+                turns.popleft()
+                continue
+            answer = position.batches[0]
+            form = (PublicRecord, tp.topic, tp.partition) if public and tp.topic in public else RAW
+            records, freed = position.take(piece, form, public is not None)
+            if freed or not position.batches:
+                self._buffered -= freed
+                self._wanted.set()
+            # An answer may hold only markers or aborted records. The partition then keeps its turn.
+            if records:
+                found.append((position, records))
+                if answer.is_done:
+                    turns.popleft()
+        self.has_more = piece.is_full
+        return found
 
     def _raise_trouble(self) -> None:
         """Raises the error that stopped a partition, once all records before the error are handed out.
@@ -393,12 +435,15 @@ class Consumer:
         while True:
             leaderless = False
             by_node: dict[int, list[Position]] = {}
+            full: dict[int, list[Position]] = {}
             at_followers: set[TopicPartition] = set()
             now = clock.now()
             for position in self._positions.values():
-                if not position.fetchable or position.buffered >= 2 * self._max_partition_fetch_bytes:
+                if not position.fetchable or now < position.quiet_until:
                     continue
-                if now < position.quiet_until:
+                if position.buffered >= self._partition_buffer_bytes:
+                    if self._is_draining(position):
+                        full.setdefault(position.node, []).append(position)
                     continue
                 try:
                     leader, epoch, topic_id = self._cluster.metadata.leading(*position.tp)
@@ -416,12 +461,25 @@ class Consumer:
             if self._buffered < self._buffer_bytes:
                 for node, positions in by_node.items():
                     if node not in self._fetchers:
-                        self._begin(node, self._fetch(node, positions, at_followers))
+                        self._begin(node, self._fetch(node, positions, at_followers, full.get(node, [])))
             # In a task of its own, so that partitions with a leader are fetched meanwhile.
             if leaderless and NO_LEADER not in self._fetchers:
                 self._begin(NO_LEADER, self._find_leaders())
             await self._wanted.wait()
             self._wanted.clear()
+            self._changed.set()
+
+    def _is_draining(self, position: Position) -> bool:
+        """Whether only its full buffer keeps this partition out of a fetch, and the program reads from that buffer."""
+        return position.buffered >= self._partition_buffer_bytes and position.fetchable and position.tp not in self.held
+
+    async def _wait_for_room(self, full: list[Position]) -> None:
+        """Waits until one of these partitions has room, for at most as long as a fetch would have waited."""
+        with contextlib.suppress(TimeoutError):
+            async with clock.timeout(self._fetch_max_wait_ms / 1000):
+                while all(map(self._is_draining, full)):
+                    self._changed.clear()
+                    await self._changed.wait()
 
     def _begin(self, node: int, work: Coroutine[Any, Any, None]) -> None:
         task = self._fetchers[node] = asyncio.create_task(work)
@@ -455,7 +513,13 @@ class Consumer:
             if not advise(error).retry:
                 self._stop(self._positions.values(), error)
 
-    async def _fetch(self, node: int, positions: list[Position], at_followers: set[TopicPartition]) -> None:
+    async def _fetch(
+        self, node: int, positions: list[Position], at_followers: set[TopicPartition], full: list[Position]
+    ) -> None:
+        """``full`` has the node's partitions that are left out until the program has read some of their records.
+
+        A fetch that waited at the broker would keep them out for too long. So the wait is then here, where it can end.
+        """
         unsure = [position for position in positions if position.doubtful or position.remade]
         if unsure:
             await self._reset(self._resets.settle(node, unsure, self._purpose), unsure)
@@ -471,7 +535,7 @@ class Consumer:
         by_id = are_ids(names)
         ask = session.ask(wanted, {name: topic_id for topic_id, name in names.items()} if by_id else None)
         request = apis.FetchRequest(
-            max_wait_ms=self._fetch_max_wait_ms,
+            max_wait_ms=0 if full else self._fetch_max_wait_ms,
             min_bytes=self._fetch_min_bytes,
             max_bytes=self._fetch_max_bytes,
             isolation_level=self._isolation,
@@ -498,6 +562,7 @@ class Consumer:
             await self._after(error, positions)
             return
         trouble: KafkaError | None = None
+        received = 0
         for topic_answer in answer.responses:
             topic = topic_answer.topic or names.get(topic_answer.topic_id, "")
             for entry in topic_answer.partitions:
@@ -533,6 +598,8 @@ class Consumer:
                     except LogeionError as unreadable:
                         self._stop([position], unreadable)
                         continue
+                    position.node = node
+                    received += more
                     self._buffered += more
                     self._arrived.set()
                 elif entry.high_watermark >= 0:  # -1: the broker cannot tell now
@@ -541,6 +608,8 @@ class Consumer:
             position.heard_at = asked_at
         if trouble is not None:
             await self._after(trouble, ())
+        elif full and received < max(self._fetch_min_bytes, 1):
+            await self._wait_for_room(full)
 
     async def _reset(self, work: Coroutine[Any, Any, None], positions: list[Position]) -> None:
         try:

@@ -16,6 +16,7 @@ from logeion.wire.batch import BatchHeader, iter_headers
 from logeion.wire.errors import LogeionError, OffsetNotAvailableError, OffsetOutOfRangeError
 from logeion.wire.records import batch_records
 
+from ..answers import prepare_decoder
 from ..errors import ClientError, refusal
 from ..net.cluster import Cluster
 from ..positions import RECORDS_BYTES_MAX, Aborted, TopicPartition, are_ids
@@ -74,6 +75,7 @@ class Scan:
         while start < end:
             fetch = partial(self._fetch, start)
             view, aborted = await self._cluster.retrying(fetch, what=f"the records of {self._name}")
+            prepare_decoder(len(view))
             for at, header in iter_headers(view):
                 if header.base_offset >= end:
                     return

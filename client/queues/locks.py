@@ -14,6 +14,7 @@ from logeion.wire.errors import LogeionError
 from logeion.wire.reasons import Reason
 from logeion.wire.records import Record, batch_records
 
+from ..answers import prepare_decoder
 from ..errors import LockLostError
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 
@@ -105,6 +106,7 @@ class LockReader:
         kept = self._kept.pop(source, None)
         if kept is None or kept[0] != header:
             verify_crc(batch, header)
+            prepare_decoder(header.size)
             kept = header, batch_records(batch, header, max_bytes=RECORDS_BYTES_MAX)
         self._kept[source] = kept
         if len(self._kept) > BATCHES_KEPT:

@@ -1,6 +1,7 @@
 """Chooses the build that a node runs: the modules of ``compiled.txt`` as mypyc has compiled them, or plain Python.
 
 The extension modules lie in ``logeion/_compiled/``, where no import finds them before ``load``. Only nodes call that.
+A client loads just one of them, by ``load_decoder``.
 setup.py imports this package, so it needs only the standard library.
 """
 
@@ -13,8 +14,9 @@ import os
 import sys
 from collections.abc import Iterator
 from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
-from importlib.util import spec_from_file_location
+from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
+from types import ModuleType
 from typing import NamedTuple
 
 VARIABLE = "LOGEION_BUILD"
@@ -22,6 +24,7 @@ PACKAGE: Path = Path(__file__).parent.parent
 FOLDER = "_compiled"
 RECORD = "build.json"
 LIBRARY = "logeion._compiled.hot__mypyc"
+DECODER = "logeion.wire.record_decoder"
 SUFFIX: str = EXTENSION_SUFFIXES[0]
 NEWEST_PYTHON = (3, 14)
 # The folders that mypyc sees. It copies constants and types also out of modules that it does not compile.
@@ -75,6 +78,11 @@ def fingerprint(package: Path) -> str:
     return digest.hexdigest()
 
 
+def decoder_fingerprint(package: Path) -> str:
+    """The decoder depends on no other source. A client would start later if it had to hash all of them."""
+    return hashlib.sha256(package.joinpath(*DECODER.split(".")[1:]).with_suffix(".py").read_bytes()).hexdigest()
+
+
 def file_of(module: str, package: Path = PACKAGE) -> Path:
     """The extension module of this name."""
     return package / FOLDER / (module.removeprefix(f"logeion.{FOLDER}.") + SUFFIX)
@@ -121,6 +129,25 @@ def load(name: str = "") -> Build:
                 sys.meta_path.insert(0, _Finder())
         _loaded = build
     return _loaded
+
+
+def load_decoder() -> ModuleType | None:
+    """The compiled record decoder, beside the plain one. None if it does not fit, or ``load`` has chosen a build."""
+    if _loaded is not None or os.environ.get(VARIABLE) == "plain":
+        return None
+    imported = importlib.import_module(DECODER)
+    try:
+        record = json.loads((PACKAGE / FOLDER / RECORD).read_bytes())
+        if record.get("suffix") != SUFFIX or record.get("decoder") != decoder_fingerprint(PACKAGE):
+            return None
+        spec = spec_from_file_location(DECODER, file_of(DECODER))
+        assert spec is not None and spec.loader is not None
+        spec.loader.exec_module(module := module_from_spec(spec))
+    except (OSError, ValueError, ImportError):
+        return None
+    finally:
+        sys.modules[DECODER] = imported  # an extension module enters itself there
+    return module
 
 
 def describe() -> str:

@@ -40,13 +40,14 @@ def build(package: Path, *, fetch: bool = False, keep: Path | None = None) -> No
         with tempfile.TemporaryDirectory(prefix="logeion-build-") as scratch:
             work = (keep or Path(scratch, "work")).absolute()
             sources, toolchain = _stage(package, work), c_compiler.identity()
+            decoder = builds.decoder_fingerprint(work / "logeion")
             keys = [cache.key(sources, toolchain)]
             if keep or not (files := _cached(keys[0])):
                 extensions, includes = _translate(package, work, Path(scratch, "tools") if fetch else None)
                 # Most edits of modules that are not compiled leave the C files as they were.
                 keys.append(cache.key(_hashes_of_c(work), tools.MYPY, toolchain))
                 files = _cached(keys[1]) or c_compiler.make(work, extensions, includes)
-        _install(package, files, sources)
+        _install(package, files, sources, decoder)
     except OSError as error:
         raise BuildError(str(error)) from error
     for key in keys:  # also after a hit, so that an entry in use stays
@@ -92,7 +93,7 @@ def _hashes_of_c(work: Path) -> list[tuple[str, str]]:
     return [(str(path.relative_to(work)), hashlib.sha256(path.read_bytes()).hexdigest()) for path in paths]
 
 
-def _install(package: Path, files: Files, sources: str) -> None:
+def _install(package: Path, files: Files, sources: str, decoder: str) -> None:
     """Running nodes have the old files mapped, and may import more of them. So each file is replaced by a rename.
 
     A node that starts meanwhile finds no record, and runs plain.
@@ -107,7 +108,7 @@ def _install(package: Path, files: Files, sources: str) -> None:
             path.unlink(missing_ok=True)
     if not _loads(package):
         raise BuildError("the compiled code cannot be loaded")
-    record = {"suffix": builds.SUFFIX, "sources": sources, "flags": c_compiler.user_flags()}
+    record = {"suffix": builds.SUFFIX, "sources": sources, "decoder": decoder, "flags": c_compiler.user_flags()}
     _replace(folder / RECORD, json.dumps(record).encode())
 
 

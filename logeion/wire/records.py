@@ -9,7 +9,8 @@ All varints are zigzag; a length of -1 is null.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from typing import Any
 
 import msgspec
 
@@ -28,7 +29,13 @@ from .batch import (
 )
 from .compression import compress, decompress
 from .errors import CorruptMessageError, DecompressionError, OversizedError
-from .varints import get_varint, put_varint
+from .record_decoder import decode
+from .varints import put_varint
+
+# Compiled code holds the GIL, so other threads get a turn after so many records.
+_RECORDS_AT_ONCE = 2000
+_ANY_HEADERS = 2**30 - 1
+_decode: Callable[..., tuple[list[Any], int, int]] = decode
 
 
 class Record(msgspec.Struct, gc=False):
@@ -45,6 +52,17 @@ class Record(msgspec.Struct, gc=False):
     headers: list[tuple[str, bytes | None]] = []
     """The headers in order; names may repeat. A name is UTF-8 by convention only. Other bytes are decoded with
     ``surrogateescape``, so they are written back unchanged."""
+
+
+# What the decoder makes: (a class, the topic and the partition that it gets before the fields of ``Record``).
+Form = tuple[Any, str | None, int]
+RAW: Form = (Record, None, 0)
+
+
+def use_decoder(compiled: Callable[..., tuple[list[Any], int, int]]) -> None:
+    """Replaces ``record_decoder.decode`` by its compiled build, in a process that is otherwise plain."""
+    global _decode
+    _decode = compiled
 
 
 def read_records(view: Bytes, *, max_bytes: int, check_crc: bool = True, control: bool = False) -> list[Record]:
@@ -77,6 +95,19 @@ def batch_records(
     """
     if max_records is not None and header.count > max_records:
         raise OversizedError(f"a batch of {header.count} records; at most {max_records} can be read")
+    body, at, left = batch_body(batch, header, max_bytes), 0, header.count
+    headers_left = _ANY_HEADERS if max_headers is None else max_headers
+    records: list[Record] = []
+    while left > _RECORDS_AT_ONCE:
+        some, at, headers_left = next_records(body, header, at, _RECORDS_AT_ONCE, left, RAW, headers_left)
+        records += some
+        left -= _RECORDS_AT_ONCE
+    records += next_records(body, header, at, left, left, RAW, headers_left)[0]
+    return records
+
+
+def batch_body(batch: memoryview, header: BatchHeader, max_bytes: int) -> bytes:
+    """The bytes of a batch's records, decompressed. Raises CorruptMessageError, OversizedError."""
     body = batch[HEADER_SIZE : header.size]
     if header.attributes & CODEC_MASK:
         try:
@@ -86,10 +117,26 @@ def batch_records(
     # The smallest record has seven bytes: an impossible count is refused before any record is made.
     if 7 * header.count > len(body):
         raise CorruptMessageError(f"{header.count} records announced in {len(body)} bytes")
+    return body.tobytes()
+
+
+def next_records(
+    body: bytes, header: BatchHeader, at: int, count: int, left: int, form: Form, headers_left: int = _ANY_HEADERS
+) -> tuple[list[Any], int, int]:
+    """Decodes ``count`` of the ``left`` records from byte ``at`` of a body. Raises CorruptMessageError, OversizedError.
+
+    Returns the records, the byte after them, and how many more headers are allowed.
+    """
+    make, topic, partition = form
+    offset, timestamp = header.base_offset, header.base_timestamp
+    append_time = header.max_timestamp if header.attributes & LOG_APPEND_TIME else None
     try:
-        return _parse(body, header, len(body) if max_headers is None else max_headers)
+        found = _decode(body, at, count, offset, timestamp, append_time, headers_left, make, topic, partition)
     except IndexError as cause:
-        raise CorruptMessageError(f"batch at offset {header.base_offset}: a record is cut short") from cause
+        raise CorruptMessageError(f"batch at offset {offset}: a record is cut short") from cause
+    if count == left and found[1] != len(body):
+        raise CorruptMessageError(f"{len(body) - found[1]} bytes left over after {header.count} records")
+    return found
 
 
 def build_batch(
@@ -187,112 +234,3 @@ def _put_sized(out: bytearray, value: bytes | None) -> None:
     else:
         put_varint(out, size)
     out += value
-
-
-# The zigzag integers of one byte. ``_parse`` decodes these without a call, and also those of two bytes that are not
-# negative. Nearly all integers of a record are that small, and a call for each would double the cost of parsing.
-_SMALL = tuple((byte >> 1) ^ -(byte & 1) for byte in range(128))
-
-
-def _parse(body: memoryview, header: BatchHeader, headers_left: int) -> list[Record]:
-    data = bytes(body)
-    end = len(data)
-    at = 0
-    records: list[Record] = []
-    put, make = records.append, Record
-    small = _SMALL
-    base_offset, base_timestamp = header.base_offset, header.base_timestamp
-    append_time = header.max_timestamp if header.attributes & LOG_APPEND_TIME else None
-    for _ in range(header.count):
-        if (byte := data[at]) < 128:
-            size = small[byte]
-            at += 1
-        elif (high := data[at + 1]) < 128 and not byte & 1:
-            size = high << 6 | (byte & 127) >> 1
-            at += 2
-        else:
-            size, at = get_varint(data, at)
-        stop = at + size
-        if size < 0 or stop > end:
-            raise CorruptMessageError(f"record of {size} bytes, {end - at} left")
-        if (byte := data[at + 1]) < 128:
-            timestamp = small[byte]
-            at += 2
-        elif (high := data[at + 2]) < 128 and not byte & 1:
-            timestamp = high << 6 | (byte & 127) >> 1
-            at += 3
-        else:
-            timestamp, at = get_varint(data, at + 1)
-        if (byte := data[at]) < 128:
-            offset = small[byte]
-            at += 1
-        elif (high := data[at + 1]) < 128 and not byte & 1:
-            offset = high << 6 | (byte & 127) >> 1
-            at += 2
-        else:
-            offset, at = get_varint(data, at)
-        if (byte := data[at]) == 1:
-            key = None
-            at += 1
-        else:
-            if byte < 128:
-                size = small[byte]
-                at += 1
-            else:
-                size, at = get_varint(data, at)
-            key = None
-            if size >= 0:
-                after = at + size
-                key = data[at:after]
-                at = after
-        if (byte := data[at]) < 128:
-            size = small[byte]
-            at += 1
-        elif (high := data[at + 1]) < 128 and not byte & 1:
-            size = high << 6 | (byte & 127) >> 1
-            at += 2
-        else:
-            size, at = get_varint(data, at)
-        value = None
-        if size >= 0:
-            after = at + size
-            value = data[at:after]
-            at = after
-        headers: list[tuple[str, bytes | None]] = []
-        if data[at]:
-            at = _headers(data, at, stop, headers, headers_left)
-            headers_left -= len(headers)
-        else:
-            at += 1
-        # A slice may have been shorter than its announced size; then ``at`` is past the record's end.
-        if at != stop:
-            raise CorruptMessageError(f"record ends at byte {at} instead of {stop}")
-        when = base_timestamp + timestamp if append_time is None else append_time
-        put(make(base_offset + offset, when, key, value, headers))
-    if at != end:
-        raise CorruptMessageError(f"{end - at} bytes left over after {header.count} records")
-    return records
-
-
-def _headers(data: bytes, at: int, stop: int, headers: list[tuple[str, bytes | None]], most: int) -> int:
-    count, at = get_varint(data, at)
-    if not 0 <= 2 * count <= stop - at:
-        raise CorruptMessageError(f"{count} headers announced, {stop - at} bytes left in the record")
-    if count > most:
-        raise OversizedError("the batch has more headers than can be read")
-    for _ in range(count):
-        name, at = _sized(data, at, stop)
-        content, at = _sized(data, at, stop)
-        if name is None:
-            raise CorruptMessageError("a header without a key")
-        headers.append((name.decode("utf-8", "surrogateescape"), content))
-    return at
-
-
-def _sized(data: bytes, at: int, stop: int) -> tuple[bytes | None, int]:
-    size, at = get_varint(data, at)
-    if size < 0:
-        return None, at
-    if size > stop - at:
-        raise CorruptMessageError(f"{size} bytes announced, {stop - at} left in the record")
-    return data[at : at + size], at + size

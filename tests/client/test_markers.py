@@ -7,6 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion import TopicPartition
+from logeion.client.answers import Piece
 from logeion.client.positions import Position
 from logeion.wire.records import Record, build_batch
 from tests.client.transactions import committed, member
@@ -23,7 +24,7 @@ def test_a_commit_passes_markers_but_no_unfinished_record_and_never_goes_back(st
     def arrive(control):
         batch = build_batch([Record(position.next_fetch, 0, b"\0\0\0\1", b"")], control=control)
         position.fetched(memoryview(batch), 99)
-        unfinished.extend(record.offset for record in position.take()[0])
+        unfinished.extend(record.offset for record in position.take(Piece())[0])
 
     for step in steps:
         if step in ("record", "marker"):

@@ -15,6 +15,7 @@ from kafka.partitioner.default import murmur2 as kafka_murmur2
 
 from logeion import errors
 from logeion.client import clock
+from logeion.client.answers import Piece
 from logeion.client.errors import ConnectError, ConnectionLostError
 from logeion.client.net.addresses import Address, parse_bootstrap
 from logeion.client.net.metadata import Metadata
@@ -154,7 +155,7 @@ def test_a_fetch_that_begins_inside_a_batch_and_ends_inside_another_gives_what_w
     whole = batches((0, 4), (5, 9))
     assert position.fetched(memoryview(bytes(whole) + bytes(whole)[:30]), 10) == len(whole)
     assert position.next_fetch == 10 and not position.fetchable
-    records, freed = position.take()
+    records, freed = position.take(Piece())
     assert [record.offset for record in records] == [3, 4, 5, 6, 7]
     assert freed == len(whole) and position.finished
 

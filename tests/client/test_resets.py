@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from logeion.client.aio.subscriber import Subscriber
+from logeion.client.aio.subscriber import Subscriber, typed
 from logeion.client.consumer import starts
 from logeion.client.consumer.consumer import Consumer
 from logeion.client.positions import Position, Start, TopicPartition
@@ -163,9 +163,7 @@ def test_a_topic_that_is_made_again_is_read_from_its_start(reset: str) -> None:
     async def work() -> None:
         cluster = cluster_of([b"old 0", b"old 1"])
         async with Subscriber(cluster, [], auto_offset_reset=reset) as records:
-            named = reader(cluster)
-            records._topics, records._reads = named._topics, named._reads
-            records._raw = {"a"}
+            records.handout.add_topics(typed(["a"]))
             records.assign({A0: 0}, {})
             assert await take(records, 2) == [b"old 0", b"old 1"]
             cluster.make_again("a", 1)

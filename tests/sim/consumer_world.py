@@ -30,10 +30,10 @@ from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.step import Now, Step
 from logeion.actors.gateway.groups import membership
 from logeion.actors.settings.config import GroupsSection
-from logeion.client import clock
+from logeion.client import answers, clock, positions
 from logeion.client.aio import subscriber
 from logeion.client.aio.subscriber import Subscriber, source_of, typed
-from logeion.client.consumer import joining
+from logeion.client.consumer import handout, joining
 from logeion.client.errors import ClosedError
 from logeion.client.positions import TopicPartition
 from logeion.client.topics import DecodeError, Topic
@@ -58,6 +58,7 @@ PROTOCOLS = {
     "consumer": {"group_protocol": "consumer"},
 }
 POLICIES = [None, "raise", "skip", "dead-letter:dead"]  # None: a topic of bytes, and only the plain ways to read
+PIECES = [1, 2000, 2000, 3, 2000]  # the small pieces end inside batches
 NODE: Any = SimpleNamespace(config=SimpleNamespace(limits=SimpleNamespace(partitions=1000)))
 EXCHANGE: Any = SimpleNamespace(
     header=SimpleNamespace(api_version=9, client_id="c"),
@@ -425,6 +426,9 @@ def run_seed(seed: int) -> None:
     with (
         asyncio.Runner(loop_factory=_Loop) as runner,
         mock.patch.object(clock, "now", runner.get_loop().time),
+        mock.patch.object(answers, "PIECE_RECORDS", PIECES[seed % len(PIECES)]),
+        mock.patch.object(positions, "DEFERRED_RECORDS_MIN", 1 if seed % 7 < 4 else 16),
+        mock.patch.object(handout, "RUN", 1 + seed % 3),
         mock.patch.object(joining, "uuid", ids),
         mock.patch.object(subscriber, "Producer", DeadLetters),
         mock.patch.object(logger, "handlers", [world]),

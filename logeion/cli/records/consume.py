@@ -186,7 +186,7 @@ class _Lines:
 
     async def of(self, tp: TopicPartition, records: Sequence[Record]) -> bytes:
         shown: Sequence[Record | Decoded] = records
-        if self._cluster is not None and any(map(_may_name_schema, records)):
+        if self._cluster is not None and _may_name_schema(records):
             from logeion.cli.records.decoding import Decoding
 
             self._decoding = self._decoding or Decoding(self._cluster)
@@ -194,17 +194,23 @@ class _Lines:
         return self._printer(tp, shown)
 
 
-def _may_name_schema(record: Record) -> bool:
-    if record.headers and any(name.endswith("_schema_id") for name, _ in record.headers):
-        return True
-    return (record.value or b"")[:1] == b"\0" or (record.key or b"")[:1] == b"\0"
+def _may_name_schema(records: Sequence[Record]) -> bool:
+    for record in records:
+        if ((value := record.value) and not value[0]) or ((key := record.key) and not key[0]):
+            return True
+        for name, _ in record.headers:
+            if name.endswith("_schema_id"):
+                return True
+    return False
 
 
 def _printer(form: str | None, output: str) -> BatchPrinter:
-    from logeion.cli.records.record_format import by_format, by_output
+    from logeion.cli.records.record_format import by_format, by_output, value_lines
 
     if form is not None and output != "table":
         raise click.UsageError(f"--format and -o {output} both say how to print: leave one out")
+    if form is None and output != "json" and not on_terminal():
+        return value_lines
     try:
         line = by_output(output, on_terminal()) if form is None else by_format(form, on_terminal())
     except ValueError as cause:

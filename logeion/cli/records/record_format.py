@@ -60,14 +60,16 @@ def by_format(text: str, terminal: bool) -> Printer:
     return line
 
 
-def _value(tp: TopicPartition, record: Record | Decoded) -> bytes:
-    return ((record.as_text() if isinstance(record, Decoded) else record).value or b"") + b"\n"
+def value_lines(tp: TopicPartition, records: Sequence[Record | Decoded]) -> bytes:
+    """The exact bytes of each value on a line, for a pipe."""
+    values = [(record if isinstance(record, Record) else record.as_text()).value or b"" for record in records]
+    return b"\n".join([*values, b""])
 
 
 def by_output(output: str, terminal: bool) -> Printer:
     """Prints a line for each record: JSON for the output "json", else the value."""
     if output != "json":
-        return by_format("%v\n", terminal) if terminal else _value
+        return by_format("%v\n", terminal)
     shown = harmless_json if terminal else str
     return lambda tp, record: (
         shown(write_line(tp.topic, tp.partition, record)).encode(errors="backslashreplace") + b"\n"

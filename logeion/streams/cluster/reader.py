@@ -81,8 +81,9 @@ class Reader:
         for group in wanted:
             if size < TAKE_BYTES:
                 consumer.held.difference_update(group)
-                size += sum(len(at.batches[0][0]) for at in map(consumer.at, group) if at is not None and at.batches)
-        records = await consumer.getmany(timeout_s=wait_s)
+                size += sum(at.batches[0].size for at in map(consumer.at, group) if at is not None and at.batches)
+        # A task needs records of all its inputs at once.
+        records = {at.tp: some for at, some in await consumer.getchunks(timeout_s=wait_s, bounded=False)}
         news, now = {}, clock.now()
         for position in consumer.positions:
             offset, end = position.next_record, position.high_watermark

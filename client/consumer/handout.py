@@ -1,0 +1,352 @@
+"""The fetched records that wait for the program, and their hand-out: one by one, or in batches.
+
+None of this waits, so a blocking consumer takes records on the program's own thread.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterator, Sequence
+from typing import Any, Generic, TypeVar
+
+from logeion.wire.errors import LogeionError
+from logeion.wire.records import RAW
+
+from .. import clock, telemetry
+from ..answers import Deferred
+from ..positions import Position, TopicPartition
+from ..registry.readers import Read, Readers, SchemaNeededError
+from ..topics import DecodeError, Record, Topic, plain_decoders
+from .consumer import Consumer
+from .life import Life
+
+K = TypeVar("K")
+V = TypeVar("V")
+# By partition, the offset after the last record that was handed out.
+Ends = dict[TopicPartition, int]
+# Records of one partition, whether they are ready for the program without ``Topic.read``, and those that follow.
+Chunk = tuple[Position, deque[Any], bool, Deferred]
+NONE_DEFERRED: Deferred = Deferred(RAW)
+# So many deferred records are decoded at once. With a few headers each, they still begin no garbage collection.
+RUN = 125
+
+
+class Gathered:
+    """The records of a batch that is not handed out yet."""
+
+    def __init__(self) -> None:
+        self.runs: list[tuple[Position, list[Any], list[Any]]] = []  # the records as fetched, and for the program
+        self.count: int = 0
+        self.is_stopped: bool = False  # the next record raises an error
+
+    def add(self, position: Position, fetched: list[Any], records: list[Any]) -> None:
+        if fetched:
+            self.runs.append((position, fetched, records))
+            self.count += len(fetched)
+
+
+class Handout(Generic[K, V]):
+    """Reports to each partition's ``Progress`` what is handed out, skipped and finished."""
+
+    def __init__(
+        self, consumer: Consumer, life: Life, readers: Readers, topics: Sequence[Topic[K, V]], group: str | None
+    ) -> None:
+        self._consumer, self._life, self._readers, self._group = consumer, life, readers, group or ""
+        self._topics: dict[str, Topic[K, V]] = {}
+        self._reads: dict[str, Read] = {}
+        self._decoders: dict[str, tuple[Any, Any]] = {}
+        self.add_topics(topics)
+        # Records of plain bytes topics are made without ``Topic.read``, which a subclass of Topic may override.
+        self.public: set[str] = {topic.name for topic in topics if topic.is_raw and type(topic) is Topic}
+        self._skips = any(topic.policy != "raise" for topic in topics)  # then batches need their progress, too
+        self._chunks: deque[Chunk] = deque()
+        self._in_use: set[Position] = set()  # the positions whose records the program is working on
+        self._ends_drops = 0  # the consumer's ``drops`` when ``ends`` was last made anew
+        self.ends: Ends = {}  # as of the last batch or ``finish``; each batch gets a copy for its ``commit``
+        self.tracks: bool = group is not None  # whether finished records can be committed
+        self.lacking: SchemaNeededError | None = None  # why the next record cannot be read yet
+        self.dead: tuple[Position, DecodeError] | None = None  # the dead letter to send before the next record
+
+    def add_topics(self, topics: Sequence[Topic[K, V]]) -> None:
+        self._topics |= {topic.name: topic for topic in topics}
+        self._reads |= {topic.name: self._readers.of(topic) for topic in topics}
+        self._decoders |= {topic.name: plain_decoders(topic) for topic in topics}
+
+    def add(self, position: Position, records: list[Any] | Deferred) -> None:
+        """Queues records from ``Consumer.getchunks``."""
+        is_public = position.tp.topic in self.public
+        if isinstance(records, Deferred):
+            self._chunks.append((position, deque(), is_public, records))
+        else:
+            self._chunks.append((position, deque(records), is_public, NONE_DEFERRED))
+
+    # What waits
+
+    @property
+    def is_empty(self) -> bool:
+        return not any((records or later.count) and not at.gone for at, records, _, later in self._chunks)
+
+    @property
+    def ready(self) -> bool:
+        """Whether a record of a partition waits that is not paused."""
+        return any((records or later.count) and not (at.gone or at.paused) for at, records, _, later in self._chunks)
+
+    def has_public(self, count: int) -> bool:
+        """Whether so many records come next that need no ``Topic.read``, so that none of them is skipped."""
+        for at, records, is_public, later in self._chunks:
+            if not is_public or at.gone or at.paused:
+                break
+            if (count := count - len(records) - later.count) <= 0:
+                return True
+        return False
+
+    def counts(self) -> dict[Position, int]:
+        """How many records wait. Any thread may ask."""
+        counts: dict[Position, int] = {}
+        for position, records, _, later in self._chunks.copy():
+            counts[position] = counts.get(position, 0) + len(records) + later.count
+        return counts
+
+    def next_offset(self, position: Position | None) -> int | None:
+        """The offset of this position's first waiting record. A callback's thread may ask while the program reads."""
+        for at, records, _, later in self._chunks.copy():
+            if at is position and (records or later.count):
+                offset: int = records[0].offset if records else later.offset
+                return offset
+        return None
+
+    def _chunk(self, wanted: int) -> Chunk | None:
+        """The chunk to take the next record from; None if no record may be handed out now."""
+        self._life.asked_at = clock.now()
+        chunks = self._chunks
+        # Else the chunks are kept: ``position`` reads them while the consumer is being closed.
+        while chunks and self.dead is None and self._life.rules.hands_out:
+            position, records, _, later = chunk = chunks[0]
+            if position.gone or position.paused or not (records or later.count):
+                chunks.popleft()
+            elif records:
+                return chunk
+            elif later.error is None:
+                later.decode(records, wanted)
+            else:
+                break
+        return None
+
+    @property
+    def _damage(self) -> LogeionError | None:
+        """Why the next record cannot be decoded, although its batch has the right CRC."""
+        if not self._chunks:
+            return None
+        position, records, _, later = self._chunks[0]
+        return None if records or position.gone else later.error
+
+    def report_damage(self) -> None:
+        """Sets a partition back to deferred records that cannot be decoded, and gives it their error."""
+        if (error := self._damage) is not None:
+            position, _, _, later = self._chunks[0]
+            self.read_again(position, later.offset).fail(error)
+
+    # One by one
+
+    def fetched(self) -> Iterator[Record[K, V]]:
+        """The same as repeated calls of ``take``, inlined for speed."""
+        tracks, life, in_use, now = self.tracks, self._life, self._in_use, clock.now
+        while True:
+            self.finish()
+            self.lacking = None
+            if (chunk := self._chunk(RUN)) is None:
+                return
+            position, records, is_public, _ = chunk
+            tp, progress = position.tp, position.progress
+            topic, partition = tp
+            read, (decode_key, decode_value) = self._reads[topic], self._decoders[topic]
+            while records and not (position.gone or position.paused):
+                if is_public:
+                    record = raw = records.popleft()
+                else:
+                    raw = records[0]
+                    try:
+                        if decode_value is None or raw.value is None:
+                            record = read(tp, raw)
+                        else:
+                            key = None if raw.key is None else decode_key(raw.key)
+                            value = decode_value(raw.value)
+                            record = Record(topic, partition, raw.offset, raw.timestamp, key, value, raw.headers)
+                    except (ValueError, DecodeError, SchemaNeededError):
+                        break  # ``take`` below applies the topic's error policy, or has the schema fetched
+                    records.popleft()
+                if not tracks:
+                    yield record
+                    continue
+                progress.handed = end = raw.offset + 1
+                if position not in in_use:
+                    in_use.add(position)
+                yield record
+                if end > progress.finished:
+                    progress.finished = end
+                life.asked_at = now()
+                if not life.rules.hands_out:
+                    return
+            else:
+                continue
+            if (taken := self.take()) is None:
+                return
+            yield taken
+
+    def take(self) -> Record[K, V] | None:
+        """The next record, or None. Records handed out before count as finished. Raises DecodeError."""
+        record: Record[K, V]
+        in_use, life = self._in_use, self._life
+        if len(in_use) == 1 and self._chunks and life.rules.hands_out and self.dead is None:
+            # The usual case, without calls: the record follows the one that the program has just finished.
+            position, records, is_public, _ = self._chunks[0]
+            if is_public and records and position in in_use and not (position.gone or position.paused):
+                life.asked_at = clock.now()
+                progress = position.progress
+                progress.finished = self.ends[position.tp] = progress.handed
+                record = records.popleft()
+                progress.handed = record.offset + 1
+                in_use.add(position)  # a commit in another thread may just have removed it
+                return record
+        if in_use:
+            self.finish()
+        self.lacking = None
+        while (chunk := self._chunk(RUN)) is not None:
+            position, records, is_public, _ = chunk
+            try:
+                record = records[0] if is_public else self._reads[position.tp.topic](position.tp, records[0])
+            except (DecodeError, SchemaNeededError) as error:
+                if self._skip(chunk, error):
+                    continue
+                break
+            position.progress.handed = position.progress.gathered = records.popleft().offset + 1
+            if self.tracks:
+                in_use.add(position)
+            return record
+        return None
+
+    def finish(self) -> None:
+        """Marks all records handed out so far as finished."""
+        if self._in_use:
+            # A copy: ``close`` may run in another thread, or in a signal handler that interrupts this loop.
+            for position in tuple(self._in_use):
+                progress = position.progress
+                progress.finished = self.ends[position.tp] = progress.handed
+            self._in_use.clear()
+
+    # Records that cannot be decoded
+
+    def _skip(self, chunk: Chunk, error: DecodeError | SchemaNeededError) -> bool:
+        """Applies the topic's ``on_decode_error`` to the chunk's first record. Returns whether it was removed.
+
+        The record stays if the policy raises the error, and until its dead letter is sent or its schema is fetched.
+        """
+        if isinstance(error, SchemaNeededError):
+            self.lacking = error
+            return False
+        position, records, _, _ = chunk
+        if not position.progress.has_skipped(offset := records[0].offset):
+            topic = self._topics[position.tp.topic]
+            telemetry.FAILED.add(1, self._group, topic.name, telemetry.error_type(error))
+            if topic.policy == "raise":
+                raise error
+            if topic.policy == "dead-letter":
+                self.dead = position, error
+                return False
+            position.progress.skip(offset)
+        records.popleft()
+        return True
+
+    def skip_dead(self, position: Position, error: DecodeError) -> None:
+        """Passes the record whose dead letter was sent."""
+        self.dead = None
+        position.progress.skip(error.raw.offset)
+        if self._chunks and self._chunks[0][1] and self._chunks[0][1][0] is error.raw:
+            self._chunks[0][1].popleft()
+
+    # Batches
+
+    def gather(self, gathered: Gathered, most: int) -> bool:
+        """Moves waiting records to ``gathered``, until it has ``most``. Returns whether there were any.
+
+        A record that cannot be decoded raises its error only after the records before it are handed out.
+        """
+        had, gathered.is_stopped, self.lacking = gathered.count, False, None
+        try:
+            while gathered.count < most and (chunk := self._chunk(most - gathered.count)) is not None:
+                try:
+                    self._gather_chunk(gathered, chunk, min(most - gathered.count, len(chunk[1])))
+                except (DecodeError, SchemaNeededError) as error:
+                    if not self._skip(chunk, error):
+                        break
+            gathered.is_stopped = self._damage is not None
+        except Exception:
+            if not gathered.count:
+                raise
+            gathered.is_stopped = True  # the next batch raises the same error again
+        return gathered.count > had
+
+    def _gather_chunk(self, gathered: Gathered, chunk: Chunk, count: int) -> None:
+        position, records, is_public, _ = chunk
+        tp, progress, read = position.tp, position.progress, self._reads[position.tp.topic]
+        fetched: list[Any] = []
+        made = fetched if is_public else []
+        try:
+            if is_public:
+                fetched += map(deque.popleft, [records] * count)  # one step: no signal handler or thread comes between
+                progress.gathered = fetched[-1].offset + 1
+                return
+            for _ in range(count):
+                made.append(read(tp, raw := records[0]))
+                fetched.append(raw)
+                records.popleft()
+                progress.gathered = raw.offset + 1
+                if position.gone or position.paused:
+                    break
+        finally:
+            gathered.add(position, fetched, made)
+
+    def hand_out(self, gathered: Gathered) -> list[Record[K, V]]:
+        """The records for the program. They count as finished at the next ``finish``."""
+        batch: list[Record[K, V]] = []
+        for position, fetched, records in gathered.runs:
+            batch += records
+            if self.tracks or self._skips:
+                position.progress.handed = self.ends[position.tp] = fetched[-1].offset + 1
+                self._in_use.add(position)
+        return batch
+
+    def renew_ends(self) -> None:
+        """Call this before a batch takes its ``ends``: one from before a seek or a reset could cover later batches."""
+        if self._ends_drops != self._consumer.drops:
+            self._ends_drops = self._consumer.drops
+            self.ends = {at.tp: max(at.progress.handed, at.progress.finished) for at in self._consumer.positions}
+
+    def drop_outdated(self, gathered: Gathered) -> None:
+        """Removes the records from before a seek, a reset or a revocation."""
+        gathered.runs = [run for run in gathered.runs if self._successor(run[0]) is not None]
+        gathered.count = sum(len(fetched) for _, fetched, _ in gathered.runs)
+
+    def put_back(self, gathered: Gathered) -> None:
+        """Makes these records the next ones again."""
+        firsts = {at.progress: (at, fetched[0].offset) for at, fetched, _ in reversed(gathered.runs)}
+        for position, offset in firsts.values():
+            current = self._successor(position)
+            if current is not None and not current.gone and (current.paused or current is not position):
+                self.read_again(current, offset)
+        for position, fetched, records in reversed(gathered.runs):
+            if self._chunks and self._chunks[0][0] is position:
+                self._chunks[0][1].extendleft(reversed(fetched))
+            else:
+                self._chunks.appendleft((position, deque(fetched), fetched is records, NONE_DEFERRED))
+
+    def read_again(self, before: Position, offset: int) -> Position:
+        """Fetches the partition again from ``offset``. Finished records and those handed out keep their state."""
+        position = self._consumer.place(before.tp, offset)
+        position.follow(before)
+        return position
+
+    def _successor(self, position: Position) -> Position | None:
+        """This position, or the one that a pause has made of it. None after a seek, a reset or a revocation."""
+        current = self._consumer.at(position.tp)
+        return current if current is not None and current.progress is position.progress else None
