@@ -77,53 +77,37 @@ def change(
     replicas, adding, removing = assignment or Assignment(state.replicas, state.adding, state.removing)
     members = state.isr if isr is None else isr
     replicas, adding, removing = _completed(Assignment(replicas, adding, removing), members)
-    in_sync = [node for node in replicas if node in members]
-    staying = [node for node in in_sync if node not in image.shutting_down]
-    if any(node not in barred and image.eligible(node) for node in staying):
-        # A replica that is shutting down stays in the ISR only as long as no other one can lead.
-        in_sync = staying
+    in_sync = _next_isr(image, replicas, members, barred)
     elr, last_known = _eligible(state, replicas, in_sync, lost, emptied)
     epoch_gap = epoch_gap or state.epoch_gap
-    ends = [log for log in (*state.ends, *reported) if log.node in replicas and log.node not in (*restarted, *lost)]
+    ends = _valid_ends((*state.ends, *reported), replicas, outdated=(*restarted, *lost))
     ranks = comparison.ranks(ends, epoch_gap)
     doubted = (*state.restarted, *restarted) if len(replicas) > 1 else ()
     candidates = in_sync or _candidates(image, rules, elr, doubted, ranks)
-    last_resort = comparison.best_first(_last_resort(replicas, adding, rules, ordered=unclean), ranks)
-    if not any(node in ranks and image.eligible(node) for node in elr):
-        # A member without a report may be unable to open its log. It is still better than a replica out of sync.
-        last_resort.sort(key=lambda node: node not in elr)
+    last_resort = _rank_unclean(image, _last_resort(replicas, adding, rules, ordered=unclean), elr, ranks)
     if not in_sync and not elr:
         last_resort = [*last_known, *last_resort]
     leader, kind = _elect(image, state.leader, in_sync, candidates, barred, preferred, last_resort)
-    recovering = state.recovering and not recovered
-    if kind == "eligible":
-        in_sync, elr = [leader], [node for node in elr if node != leader]
-    elif kind == "unclean":
-        in_sync, elr, last_known, recovering, epoch_gap = [leader], [], [], True, None
-    replicas, adding, removing = _completed(Assignment(replicas, adding, removing), in_sync)
-    if _full(in_sync, replicas, rules):
-        elr, last_known = [], []
-    if not in_sync and state.leader != NOBODY and state.leader in replicas and state.leader not in emptied:
-        last_known = [state.leader]
-    changed = leader != state.leader or any(node not in replicas for node in state.replicas)
-    after = PartitionChanged(
+    elected = PartitionChanged(
         topic_id=state.topic_id,
         partition=state.partition,
         replicas=replicas,
         isr=in_sync,
         leader=leader,
-        leader_epoch=state.leader_epoch + changed,
+        leader_epoch=state.leader_epoch,
         partition_epoch=state.partition_epoch,
         elr=elr,
         last_known=last_known,
-        recovering=recovering,
+        recovering=state.recovering and not recovered,
         adding=adding,
         removing=removing,
-        restarted=tuple(node for node in elr if node in doubted),
         ends=tuple(ends) if leader == NOBODY else (),
         epoch_gap=epoch_gap,
     )
-    return None if after == state else bumped(after)
+    after = _with_leader_in_isr(elected, kind)
+    after = _with_reassignment_completed(after)
+    after = _with_fallback_leaders(state, after, rules, emptied, doubted)
+    return None if after == state else bumped(after, new_leader_epoch=_needs_leader_epoch(state, after))
 
 
 def bumped(
@@ -133,6 +117,67 @@ def bumped(
     if elr is not None:
         state = replace(state, elr=elr, last_known=[], restarted=tuple(node for node in state.restarted if node in elr))
     return replace(state, leader_epoch=state.leader_epoch + new_leader_epoch, partition_epoch=state.partition_epoch + 1)
+
+
+def _next_isr(
+    image: MetadataImage, replicas: Sequence[int], members: Collection[int], barred: Collection[int]
+) -> list[int]:
+    """These members in the replicas' order. One that is shutting down stays only as long as no other one can lead."""
+    in_sync = [node for node in replicas if node in members]
+    staying = [node for node in in_sync if node not in image.shutting_down]
+    return staying if any(node not in barred and image.eligible(node) for node in staying) else in_sync
+
+
+def _valid_ends(ends: Iterable[LogEnd], replicas: Sequence[int], *, outdated: Collection[int]) -> list[LogEnd]:
+    """The reported log ends that still describe a replica's log."""
+    return [log for log in ends if log.node in replicas and log.node not in outdated]
+
+
+def _rank_unclean(
+    image: MetadataImage, candidates: list[int], elr: Sequence[int], ranks: dict[int, comparison.Rank]
+) -> list[int]:
+    """The candidates of an unclean election, the best first."""
+    ranked = comparison.best_first(candidates, ranks)
+    if not any(node in ranks and image.eligible(node) for node in elr):
+        # A member without a report may be unable to open its log. It is still better than a replica out of sync.
+        ranked.sort(key=lambda node: node not in elr)
+    return ranked
+
+
+def _with_leader_in_isr(state: PartitionChanged, kind: Kind) -> PartitionChanged:
+    """A leader from outside the ISR becomes its only member. After an unclean election no other log counts."""
+    if kind == "eligible":
+        return replace(state, isr=[state.leader], elr=[node for node in state.elr if node != state.leader])
+    if kind == "unclean":
+        return replace(state, isr=[state.leader], elr=[], last_known=[], recovering=True, epoch_gap=None)
+    return state
+
+
+def _with_reassignment_completed(state: PartitionChanged) -> PartitionChanged:
+    """The election may have put the target of a reassignment into the ISR."""
+    replicas, adding, removing = _completed(Assignment(state.replicas, state.adding, state.removing), state.isr)
+    return replace(state, replicas=replicas, adding=adding, removing=removing)
+
+
+def _with_fallback_leaders(
+    before: PartitionChanged,
+    after: PartitionChanged,
+    rules: Rules,
+    emptied: Collection[int],
+    restarted: Collection[int],
+) -> PartitionChanged:
+    """Clear the ELR once the high watermark may advance. Remember the last leader when the ISR becomes empty."""
+    elr, last_known = after.elr, after.last_known
+    if _full(after.isr, after.replicas, rules):
+        elr, last_known = [], []
+    if not after.isr and before.leader != NOBODY and before.leader in after.replicas and before.leader not in emptied:
+        last_known = [before.leader]
+    return replace(after, elr=elr, last_known=last_known, restarted=tuple(node for node in elr if node in restarted))
+
+
+def _needs_leader_epoch(before: PartitionChanged, after: PartitionChanged) -> bool:
+    """Whether the leader has changed, or a replica was removed."""
+    return after.leader != before.leader or any(node not in after.replicas for node in before.replicas)
 
 
 def _completed(assignment: Assignment, isr: Collection[int]) -> Assignment:
