@@ -1,4 +1,26 @@
-"""Coordinator: one consumer group or share group, beside the leader of its offsets partition."""
+"""Coordinator: one consumer group or share group, beside the leader of its offsets partition.
+
+Receives from Gateways (-> the reply, which may also be ``Refused``):
+
+- classic protocol: ``JoinGroup`` -> ``GroupJoined``; ``SyncGroup`` -> ``GroupSynced``;
+  ``HeartbeatGroup`` -> ``GroupAnswered``; ``LeaveGroup`` -> ``GroupLeft``;
+- consumer protocol and share groups: ``ConsumerHeartbeat``, ``ShareHeartbeat`` -> ``ConsumerHeartbeatAnswered``;
+- committed offsets, also called *positions*: ``CommitOffsets`` -> ``OffsetsCommitted``;
+  ``FetchOffsets`` -> ``OffsetsFetched``; ``DeleteOffsets`` -> ``OffsetsDeleted``;
+- admin requests: ``DescribeGroup`` -> ``GroupDescribed``; ``ListGroups`` -> ``GroupsListed``;
+  ``DeleteGroup``, ``ChangeShareTopics`` -> ``GroupAnswered``.
+
+Receives from the group index: ``TopicsGone``, ``UseKafkaFormat``.
+
+Sends:
+
+- to the offsets partition: ``OpenWriter`` (fences the group's earlier Coordinators), ``Append``;
+- to the group index: ``ReadGroup``, ``FetchOffsets``, ``DescribeGroup``;
+- to Node: ``GroupChanged``.
+
+This file loads the group. ``machine`` decides each request, and ``group_service`` commits the decision before it
+replies. ``classic`` and ``consumer`` explain how a group of each protocol rebalances.
+"""
 
 from __future__ import annotations
 
@@ -40,8 +62,8 @@ from .stored import LARGE_GROUP, GroupStore, Stored, assemble, unpack
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# How long an idle Coordinator waits for its gateways to hang up.
-GOODBYE_S = 0.5
+# How long an idle Coordinator waits for its gateways to disconnect.
+DISCONNECT_S = 0.5
 # How long a Coordinator stays idle if more than half of ``groups.coordinators_max`` ran at its start.
 CROWDED_IDLE_S = 1.0
 # See ``GroupService``. On a busy node the request that has caused a start may come seconds after it.
@@ -83,7 +105,7 @@ class CoordinatorShell(StateLogShell):
         machine = GroupMachine(group, self.config.groups, may_describe)
         store, gone = await self._read(index, machine, end)
         if isinstance(machine.membership, (ConsumerGroup, ShareGroup)):
-            await self._know_topics(machine)
+            await self._wait_for_topics(machine)
         idle_s = self.config.groups.idle_exit_ms / 1000
         service = GroupService(
             self.system,
@@ -123,7 +145,7 @@ class CoordinatorShell(StateLogShell):
         steps = aside(restore, long=len(settled) + len(pending) > LARGE_GROUP)
         return await Line(self.system.pacer, self.loop).run(steps), gone
 
-    async def _know_topics(self, machine: GroupMachine) -> None:
+    async def _wait_for_topics(self, machine: GroupMachine) -> None:
         self.topics.start()
         try:
             async with asyncio.timeout(max(0.1, self.start_deadline - self.loop.time())):
@@ -178,11 +200,11 @@ class CoordinatorShell(StateLogShell):
     def _went_idle(self) -> None:
         """Report it before the actor ends: from then on Node sends no new gateways here."""
         self.report("stopping", IDLE)
-        self._goodbye(self.loop.time() + GOODBYE_S)
+        self._exit_when_disconnected(self.loop.time() + DISCONNECT_S)
 
-    def _goodbye(self, deadline: float) -> None:
+    def _exit_when_disconnected(self, deadline: float) -> None:
         if self.listener is not None and self.listener.lanes and self.loop.time() < deadline:
-            self.after(0.01, self._goodbye, deadline)
+            self.after(0.01, self._exit_when_disconnected, deadline)
             return
         log.info("%s is idle and ends", self.spec.actor)
         self.system.exit(EXIT_IDLE)

@@ -37,7 +37,7 @@ def uniform(
     for topic, number in free:
         if topic in subscribers:
             target[loads.emptiest(subscribers[topic])].add((topic, number))
-    _level(target, subscribers)
+    _balance(target, subscribers)
     return target
 
 
@@ -71,7 +71,7 @@ class _Loads:
         return member
 
 
-def _level(target: dict[str, Partitions], subscribers: Mapping[str, frozenset[str]]) -> None:
+def _balance(target: dict[str, Partitions], subscribers: Mapping[str, frozenset[str]]) -> None:
     """Move single partitions from the fullest to the emptiest member that may have them, as long as that helps."""
     moved = True
     while moved:

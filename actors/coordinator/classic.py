@@ -1,5 +1,14 @@
 """One classic consumer group: Join, Sync, Heartbeat, Leave (KIP-62, 134, 345, 389, 394, 429, 814). Pure.
 
+A group rebalances in these steps:
+
+1. A member joins, leaves, changes its subscription or times out. ``_prepare_rebalance`` enters PREPARING.
+2. The other members get REBALANCE_IN_PROGRESS for their next heartbeat, and join again. Each join is *parked*: its
+   answer waits.
+3. When all have joined, or at the rebalance timeout, ``_begin_generation`` raises the generation, enters COMPLETING and
+   answers the joins. One member is the group's leader, and gets all subscriptions.
+4. That client computes the assignments. Its ``sync`` stores them, enters STABLE and answers the parked syncs.
+
 The state changes here at once. The answers are sent only when the records made before them are committed (``Step``),
 and a Coordinator that cannot commit ends its process. So no client ever sees a state that the log does not hold.
 """
@@ -65,7 +74,8 @@ class ClassicMember(msgspec.Struct, kw_only=True):
     expires: float = 0.0
     behind: int = -1
     """The member's epoch in the consumer group that this group was before (``SavedMember``). It is as good as the
-    generation until the next generation begins, because no other member has got this member's partitions."""
+    generation until the next generation begins, because no other member has got this member's partitions.
+    Invariant: behind < generation; -1 if there is no such epoch."""
 
     @property
     def parked(self) -> bool:
@@ -91,14 +101,17 @@ class ClassicGroup:
         self.settings = settings
         self.state: State = State.EMPTY
         self.generation: int = 0
+        """Grows by one at the end of each join phase. It fences the requests of members that missed a rebalance."""
         self.protocol_type: str = ""
         self.protocol: str | None = None
         self.leader: str = ""
         self.members: dict[str, ClassicMember] = {}
         self.static: dict[str, str] = {}
+        """The member id of each static member, by instance id (KIP-345)."""
         self.pending: dict[str, float] = {}
         """Member ids that were given out (KIP-394) and not used yet, each with the time at which it is forgotten."""
         self.unsynced: set[str] = set()
+        """The members that have not sent SyncGroup in this generation. They are removed at the rebalance timeout."""
         self.empty_since_ms: int = 0
         self.deadline: float = math.inf
         self._join_deadline = math.inf
@@ -111,7 +124,7 @@ class ClassicGroup:
 
     def join(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
         """Handle a JoinGroup. ``fresh_id`` is an unused member id, in case the request needs one."""
-        code = self._refuse_join(request)
+        code = self._join_error_code(request)
         if code:
             step.reply(token, m.GroupJoined(code=code, member_id=request.member_id))
             return
@@ -125,7 +138,7 @@ class ClassicGroup:
         else:
             self._add(token, request, fresh_id, now, step)
 
-    def _refuse_join(self, request: m.JoinGroup) -> int:
+    def _join_error_code(self, request: m.JoinGroup) -> int:
         settings = self.settings
         if not settings.min_session_timeout_ms <= request.session_timeout_ms <= settings.max_session_timeout_ms:
             return errors.InvalidSessionTimeoutError.code
@@ -157,7 +170,7 @@ class ClassicGroup:
             self.state is State.COMPLETING or (self.state is State.STABLE and member.member_id != self.leader)
         ):
             # The member lost the answer to its join, or it reconnected. Its generation is still the current one.
-            self._touch(member, now)
+            self._renew_session(member, now)
             step.reply(token, self._joined(member))
         else:
             self._rejoin(token, member, request, now, step)
@@ -172,7 +185,7 @@ class ClassicGroup:
         old_leader = self.leader
         member.refuse_parked(FENCED_INSTANCE, step)
         brought = next((p.metadata for p in request.protocols if p.name == self.protocol), None)
-        unchanged = brought is not None and self._wants_the_same(member.metadata(self.protocol), brought)
+        unchanged = brought is not None and self._same_subscription(member.metadata(self.protocol), brought)
         member.member_id = fresh_id
         self.members[fresh_id] = member
         self.static[request.instance_id] = fresh_id
@@ -181,12 +194,12 @@ class ClassicGroup:
             self.unsynced.add(fresh_id)
         if self.leader == old_id:
             self.leader = fresh_id
-        self._describe(member, request)
+        self._update_member(member, request)
         if self.state is State.STABLE and unchanged:
             # KIP-345: a static member that comes back takes its old place without a rebalance. A leader that cannot be
             # told to skip the assignment (before v9, KIP-814) is given its old member id as the leader's, so it acts as
             # a follower.
-            self._touch(member, now)
+            self._renew_session(member, now)
             self._save(now, step)
             leads = self.leader == fresh_id
             answer = self._joined(member, skip=leads and request.can_skip_assignment)
@@ -196,7 +209,7 @@ class ClassicGroup:
         else:
             self._rejoin(token, member, request, now, step)
 
-    def _wants_the_same(self, before: bytes, now: bytes) -> bool:
+    def _same_subscription(self, before: bytes, now: bytes) -> bool:
         """Whether two subscriptions name the same topics.
 
         Their other fields (owned partitions, and since which generation) always differ when a client restarts. That is
@@ -220,31 +233,31 @@ class ClassicGroup:
         self._rejoin(token, member, request, now, step)
 
     def _rejoin(self, token: Token, member: ClassicMember, request: m.JoinGroup, now: Now, step: Step) -> None:
-        self._describe(member, request)
+        self._update_member(member, request)
         if member.joining is not None:
             # The same member joins again on another connection; its first request must not stay unanswered.
             step.reply(member.joining, m.GroupJoined(code=REBALANCING, member_id=member.member_id))
         member.joining = token
-        self._touch(member, now)
+        self._renew_session(member, now)
         if self.state is State.PREPARING:
-            self._try_complete(now, step)
+            self._try_complete_join(now, step)
         else:
-            self._prepare(now, step)
+            self._prepare_rebalance(now, step)
 
     @staticmethod
-    def _describe(member: ClassicMember, request: m.JoinGroup) -> None:
+    def _update_member(member: ClassicMember, request: m.JoinGroup) -> None:
         member.client_id, member.client_host = request.client_id, request.client_host
         member.session_timeout_ms = request.session_timeout_ms
         member.rebalance_timeout_ms = request.rebalance_timeout_ms
         member.protocols = request.protocols
 
-    def _prepare(self, now: Now, step: Step) -> None:
+    def _prepare_rebalance(self, now: Now, step: Step) -> None:
         """Begin a rebalance. Members that wait for an assignment are told to join again."""
         for member in self.members.values():
             if member.syncing is not None:
                 step.reply(member.syncing, m.GroupSynced(code=REBALANCING))
                 member.syncing = None
-                self._touch(member, now)
+                self._renew_session(member, now)
         self.unsynced.clear()
         self._sync_deadline = math.inf
         first = self.state is State.EMPTY
@@ -259,9 +272,9 @@ class ClassicGroup:
             self._initial_limit = None
             self._join_deadline = now.mono + timeout
         self._wake_at(self._join_deadline)
-        self._try_complete(now, step)
+        self._try_complete_join(now, step)
 
-    def _try_complete(self, now: Now, step: Step) -> None:
+    def _try_complete_join(self, now: Now, step: Step) -> None:
         if (
             self.state is State.PREPARING
             and self._initial_limit is None
@@ -275,7 +288,7 @@ class ClassicGroup:
         for member in [
             member for member in self.members.values() if member.joining is None and member.instance_id is None
         ]:
-            self._dismiss(member, step)
+            self._remove_member(member, step)
         if self.members and all(member.joining is None for member in self.members.values()):
             # Only static members are left, and none has joined yet: they have their whole session to return.
             self._join_deadline = now.mono + self._rebalance_timeout()
@@ -304,7 +317,7 @@ class ClassicGroup:
             assert member.joining is not None
             step.reply(member.joining, self._joined(member))
             member.joining = None
-            self._touch(member, now)
+            self._renew_session(member, now)
 
     def _elect_protocol(self) -> str:
         """Each member votes for the first of its protocols that all support."""
@@ -347,7 +360,7 @@ class ClassicGroup:
             return
         member = self.members[request.member_id]
         self.unsynced.discard(member.member_id)
-        self._touch(member, now)
+        self._renew_session(member, now)
         if self.state is State.STABLE:
             step.reply(token, self._synced(member))
             return
@@ -363,7 +376,7 @@ class ClassicGroup:
                 if other.syncing is not None:
                     step.reply(other.syncing, self._synced(other))
                     other.syncing = None
-                    self._touch(other, now)
+                    self._renew_session(other, now)
 
     def _synced(self, member: ClassicMember) -> m.GroupSynced:
         return m.GroupSynced(protocol_type=self.protocol_type, protocol=self.protocol, assignment=member.assignment)
@@ -371,7 +384,7 @@ class ClassicGroup:
     def heartbeat(self, request: m.HeartbeatGroup, now: Now) -> int:
         code = self.check(request.member_id, request.instance_id, request.generation)
         if not code:
-            self._touch(self.members[request.member_id], now)
+            self._renew_session(self.members[request.member_id], now)
             if self.state is State.PREPARING:
                 code = REBALANCING
         return code
@@ -379,7 +392,7 @@ class ClassicGroup:
     def leave(self, request: m.LeaveGroup, now: Now, step: Step) -> m.GroupLeft:
         results = [msgspec.structs.replace(each, code=self._leave_one(each, step)) for each in request.members]
         if any(not result.code for result in results):
-            self._shrunk(now, step)
+            self._rebalance_after_removal(now, step)
         return m.GroupLeft(members=results)
 
     def _leave_one(self, leaving: m.LeavingMember, step: Step) -> int:
@@ -394,27 +407,27 @@ class ClassicGroup:
             code = check_member(self.members, self.static, member_id, leaving.instance_id)
             if code:
                 return code
-        self._dismiss(self.members[member_id], step)
+        self._remove_member(self.members[member_id], step)
         return 0
 
     def expel(self, member_id: str, now: Now, step: Step) -> None:
         """Remove this member; the others rebalance."""
-        self._dismiss(self.members[member_id], step)
-        self._shrunk(now, step)
+        self._remove_member(self.members[member_id], step)
+        self._rebalance_after_removal(now, step)
 
-    def _dismiss(self, member: ClassicMember, step: Step) -> None:
+    def _remove_member(self, member: ClassicMember, step: Step) -> None:
         member.refuse_parked(UNKNOWN_MEMBER, step)
         del self.members[member.member_id]
         self.unsynced.discard(member.member_id)
         if member.instance_id is not None:
             self.static.pop(member.instance_id, None)
 
-    def _shrunk(self, now: Now, step: Step) -> None:
+    def _rebalance_after_removal(self, now: Now, step: Step) -> None:
         """Begin a rebalance, or go on with the one under way, because a member is gone."""
         if self.state in (State.STABLE, State.COMPLETING):
-            self._prepare(now, step)
+            self._prepare_rebalance(now, step)
         elif self.state is State.PREPARING:
-            self._try_complete(now, step)
+            self._try_complete_join(now, step)
 
     # Checks, timers, log --------------------------------------------------------------------------------------------
 
@@ -434,10 +447,10 @@ class ClassicGroup:
         if not code and self.state is State.COMPLETING:
             code = REBALANCING
         if not code:
-            self._touch(self.members[member_id], now)
+            self._renew_session(self.members[member_id], now)
         return code
 
-    def _touch(self, member: ClassicMember, now: Now) -> None:
+    def _renew_session(self, member: ClassicMember, now: Now) -> None:
         member.expires = now.mono + member.session_timeout_ms / 1000
         self._wake_at(member.expires)
 
@@ -462,16 +475,16 @@ class ClassicGroup:
             del self.pending[name]
         lapsed = [member for member in self.members.values() if not member.parked and member.expires <= now.mono]
         for member in lapsed:
-            self._dismiss(member, step)
+            self._remove_member(member, step)
         if gone or lapsed:
-            self._shrunk(now, step)
+            self._rebalance_after_removal(now, step)
         if self.state is State.PREPARING and self._join_deadline <= now.mono:
             self._join_overdue(now, step)
         if self.unsynced and self._sync_deadline <= now.mono:
             self._sync_deadline = math.inf
             for member in [self.members[name] for name in sorted(self.unsynced)]:
-                self._dismiss(member, step)
-            self._shrunk(now, step)
+                self._remove_member(member, step)
+            self._rebalance_after_removal(now, step)
         for when in self._deadlines():
             self._wake_at(when)
 
@@ -523,7 +536,7 @@ class ClassicGroup:
         """Start the clocks after the log is read. Each member has a whole session, an open sync phase a whole
         timeout."""
         for member in self.members.values():
-            self._touch(member, now)
+            self._renew_session(member, now)
         if self.state is State.COMPLETING:
             self.unsynced = set(self.members)
             self._sync_deadline = now.mono + self._rebalance_timeout()

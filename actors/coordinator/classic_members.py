@@ -20,10 +20,10 @@ from .members import ConsumerMember
 from .step import Known, Now, Step
 
 
-def takes_the_last_place(group: ConsumerGroup, request: m.JoinGroup) -> bool:
+def replaces_last_consumer_member(group: ConsumerGroup, request: m.JoinGroup) -> bool:
     """Whether a static member comes back that was the only member of the consumer protocol."""
     holder = group.static.get(request.instance_id or "")
-    if holder is None or request.member_id or group.members[holder].classic or _refuse(group, request):
+    if holder is None or request.member_id or group.members[holder].classic or _join_error_code(group, request):
         return False
     return all(member.classic for name, member in group.members.items() if name != holder)
 
@@ -32,7 +32,7 @@ def join(
     group: ConsumerGroup, request: m.JoinGroup, known: Known, now: Now, fresh_id: str, step: Step
 ) -> m.GroupJoined:
     """Handle a JoinGroup. ``known`` has every topic of the metadata image; ``fresh_id`` is an unused member id."""
-    code = _refuse(group, request)
+    code = _join_error_code(group, request)
     if not code and not request.member_id and request.require_member_id:
         group.pending[fresh_id] = now.mono + request.session_timeout_ms / 1000
         group.wake_at(group.pending[fresh_id])
@@ -50,7 +50,7 @@ def join(
     fresh = member is None
     if member is None:
         member = _admit(group, request, member_id, step)
-    before = group.image(member)
+    before = group.stored_fields(member)
     wanted = sorted(set(subscription.topics))
     changed = fresh or not member.classic or (member.subscribed_topics, member.subscribed_regex) != (wanted, None)
     member.client_id, member.client_host = request.client_id, request.client_host
@@ -65,7 +65,7 @@ def join(
     # By then the member must have asked for its assignment, and given up what it has to.
     member.due = now.mono + member.rebalance_timeout_ms / 1000
     group.wake_at(min(member.expires, member.due))
-    if fresh or group.image(member) != before:
+    if fresh or group.stored_fields(member) != before:
         group.save(member, step)
     return m.GroupJoined(
         generation=member.epoch,
@@ -75,7 +75,7 @@ def join(
     )
 
 
-def _refuse(group: ConsumerGroup, request: m.JoinGroup) -> int:
+def _join_error_code(group: ConsumerGroup, request: m.JoinGroup) -> int:
     settings = group.settings
     if not settings.min_session_timeout_ms <= request.session_timeout_ms <= settings.max_session_timeout_ms:
         return errors.InvalidSessionTimeoutError.code
@@ -143,7 +143,7 @@ def sync(group: ConsumerGroup, request: m.SyncGroup, now: Now) -> m.GroupSynced:
     protocol = member.protocols[0]
     if request.protocol_type not in (None, PROTOCOL_TYPE) or request.protocol not in (None, protocol.name):
         return m.GroupSynced(code=INCONSISTENT)
-    _touch(group, member, now)
+    _renew_session(group, member, now)
     if member.epoch != group.assignment_epoch and not member.revoking:
         return m.GroupSynced(code=REBALANCING)
     if not member.revoking:
@@ -158,7 +158,7 @@ def heartbeat(group: ConsumerGroup, request: m.HeartbeatGroup, now: Now) -> int:
     code = _check(group, request.member_id, request.instance_id, request.generation)
     if not code:
         member = group.members[request.member_id]
-        _touch(group, member, now)
+        _renew_session(group, member, now)
         if _has_to_join(group, member):
             code = REBALANCING
             if member.due == math.inf:
@@ -175,7 +175,7 @@ def _has_to_join(group: ConsumerGroup, member: ConsumerMember) -> bool:
     return bool(missing) and group.free(member, missing) == missing
 
 
-def _touch(group: ConsumerGroup, member: ConsumerMember, now: Now) -> None:
+def _renew_session(group: ConsumerGroup, member: ConsumerMember, now: Now) -> None:
     member.expires = now.mono + member.session_timeout_ms / 1000
     group.wake_at(member.expires)
 
@@ -193,5 +193,5 @@ def leave(group: ConsumerGroup, request: m.LeaveGroup, known: Known, now: Now, s
             left = True
         results.append(m.LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))
     if left:
-        group.shrunk(known, now, step)
+        group.rebalance_after_removal(known, now, step)
     return m.GroupLeft(members=results)

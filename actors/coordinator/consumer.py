@@ -3,6 +3,15 @@
 Three epochs: the *group epoch* grows whenever subscriptions or their topics change, the *assignment epoch* is the group
 epoch the target was computed for, and a *member epoch* is the assignment epoch that member has reached. A partition is
 given to its new owner only when the old owner has reported that it gave the partition up, or is no longer a member.
+
+A group rebalances in these steps, while its members go on consuming the partitions that they keep:
+
+1. Members, subscriptions or topics change. ``_compute_target`` raises the group epoch, and runs the assignor.
+2. At a member's next heartbeat, ``_reconcile`` revokes the partitions that are not in the member's target. The member
+   must report within its rebalance timeout that it has released them, or it is removed.
+3. Then ``advance`` raises the member's epoch. Each heartbeat gives it the free partitions of its target.
+
+Invariant: ``member.previous_epoch <= member.epoch <= assignment_epoch <= group_epoch``.
 """
 
 from __future__ import annotations
@@ -41,6 +50,7 @@ class ConsumerGroup:
         self.members: dict[str, ConsumerMember] = {}
         self.static: dict[str, str] = {}
         self.targets: dict[str, Partitions] = {}
+        """The target assignment of ``assignment_epoch``, by member id."""
         self.topics: dict[str, tuple[str, int]] = {}
         """The subscribed topics, with their ids and sizes, for which the group epoch was made."""
         self.pending: dict[str, float] = {}
@@ -57,7 +67,7 @@ class ConsumerGroup:
             return "Empty"
         if self.assignment_epoch < self.group_epoch:
             return "Assigning"
-        if all(self._settled(m) for m in self.members.values()):
+        if all(self._is_reconciled(m) for m in self.members.values()):
             return "Stable"
         return "Reconciling"
 
@@ -66,7 +76,7 @@ class ConsumerGroup:
         """Whether the group has members, but none of the consumer protocol. Then it must become a classic group."""
         return bool(self.members) and all(member.classic for member in self.members.values())
 
-    def _settled(self, member: ConsumerMember) -> bool:
+    def _is_reconciled(self, member: ConsumerMember) -> bool:
         return member.epoch == self.assignment_epoch and not member.revoking and member.owned == self.target(member)
 
     # Heartbeat ------------------------------------------------------------------------------------------------------
@@ -82,16 +92,16 @@ class ConsumerGroup:
             return self._leave(request, known, now, step)
         joined = request.member_epoch == JOIN
         member = self._join(request, fresh_id, step) if joined else self._check(request)
-        before = self.image(member)
+        before = self.stored_fields(member)
         new_principal, member.principal = member.principal != request.principal, request.principal
-        if self._describe(member, request) or joined:
+        if self._update_member(member, request) or joined:
             self.refresh(known, now, step)
         elif new_principal and member.subscribed_regex:
             self.topics_changed(known, now, step)
         self._reconcile(member, request.owned, now)
         member.expires = now.mono + self.settings.consumer_session_timeout_ms / 1000
         self.wake_at(member.expires)
-        if joined or self.image(member) != before:
+        if joined or self.stored_fields(member) != before:
             self.save(member, step)
         if request.owned is not None:
             member.confirmed = as_set(request.owned) == member.owned
@@ -180,11 +190,11 @@ class ConsumerGroup:
             self.save(member, step)
         else:
             self.remove(member, now, step)
-            self.shrunk(known, now, step)
+            self.rebalance_after_removal(known, now, step)
         return ConsumerHeartbeatAnswered(member_id=member.member_id, member_epoch=request.member_epoch)
 
     def remove(self, member: ConsumerMember, now: Now, step: Step) -> None:
-        """Remove a member. The caller must call ``shrunk`` afterwards."""
+        """Remove a member. The caller must call ``rebalance_after_removal`` afterwards."""
         del self.members[member.member_id]
         self.targets.pop(member.member_id, None)
         if member.instance_id is not None and self.static.get(member.instance_id) == member.member_id:
@@ -193,7 +203,7 @@ class ConsumerGroup:
         if not self.members:
             self.empty_since_ms = now.wall_ms
 
-    def _describe(self, member: ConsumerMember, request: ConsumerHeartbeat) -> bool:
+    def _update_member(self, member: ConsumerMember, request: ConsumerHeartbeat) -> bool:
         """Take over what the request says about the member. Returns whether the target may change by it."""
         before = (member.subscribed_topics, member.subscribed_regex, member.assignor, member.rack_id)
         member.client_id, member.client_host = request.client_id, request.client_host
@@ -213,9 +223,9 @@ class ConsumerGroup:
 
     def refresh(self, known: Known, now: Now, step: Step) -> None:
         """Raise the group epoch and compute a new target, because members or their subscriptions have changed."""
-        self._aim(self._wanted(known), known, now, step)
+        self._compute_target(self._subscriptions(known), known, now, step)
 
-    def shrunk(self, known: Known, now: Now, step: Step) -> None:
+    def rebalance_after_removal(self, known: Known, now: Now, step: Step) -> None:
         """Compute a new target after members were removed.
 
         A group that is about to become a classic one keeps its epoch, which its members know.
@@ -223,11 +233,11 @@ class ConsumerGroup:
         if not self.only_classic:
             self.refresh(known, now, step)
 
-    def _wanted(self, known: Known) -> dict[str, set[str]]:
+    def _subscriptions(self, known: Known) -> dict[str, set[str]]:
         self.patterns.keep(m.subscribed_regex for m in self.members.values() if m.subscribed_regex)
         return {m.member_id: self._subscription(m, known) for m in self.members.values()}
 
-    def _aim(self, wanted: Mapping[str, set[str]], known: Known, now: Now, step: Step) -> None:
+    def _compute_target(self, wanted: Mapping[str, set[str]], known: Known, now: Now, step: Step) -> None:
         self.topics = {name: known[name] for names in wanted.values() for name in names}
         self.group_epoch += 1
         self.assignor = self._elect_assignor()
@@ -243,12 +253,12 @@ class ConsumerGroup:
         """Compute a new target if topics of this group were created, deleted, given more partitions or denied."""
         if not self.members:
             return
-        wanted = self._wanted(known)
+        wanted = self._subscriptions(known)
         topics = {name: known[name] for names in wanted.values() for name in names}
-        if topics != self.topics or (self.may_describe is not None and self._misplaced(wanted)):
-            self._aim(wanted, known, now, step)
+        if topics != self.topics or (self.may_describe is not None and self._has_denied_target(wanted)):
+            self._compute_target(wanted, known, now, step)
 
-    def _misplaced(self, wanted: Mapping[str, set[str]]) -> bool:
+    def _has_denied_target(self, wanted: Mapping[str, set[str]]) -> bool:
         """Whether a member's target has a topic that only other members may still describe."""
         names = {topic_id: name for name, (topic_id, _) in self.topics.items()}
         return any(names.get(partition[0]) not in wanted[m] for m in wanted for partition in self.targets.get(m, ()))
@@ -345,12 +355,12 @@ class ConsumerGroup:
         for member in gone:
             self.remove(member, now, step)
         if gone:
-            self.shrunk(known, now, step)
+            self.rebalance_after_removal(known, now, step)
         self.pending = {member_id: until for member_id, until in self.pending.items() if until > now.mono}
         self.deadline = min([min(m.expires, m.due) for m in self.members.values()] + [*self.pending.values(), math.inf])
 
     @staticmethod
-    def image(member: ConsumerMember) -> tuple[object, ...]:
+    def stored_fields(member: ConsumerMember) -> tuple[object, ...]:
         """What the log has to hold of the member."""
         return (
             member.epoch,

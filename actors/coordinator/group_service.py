@@ -84,7 +84,7 @@ class GroupService(Component):
         # Fetches that the index must answer, and commits that the partition has refused.
         self._referred: dict[Token, m.FetchOffsets] = {}
         self._refused: set[Token] = set()
-        self._alarm = StallAlarm(self.loop, self._ring, self._stalled)
+        self._alarm = StallAlarm(self.loop, self._on_timer, self._stalled)
         # For how long this Coordinator has not run, in all.
         self._stalled_s = 0.0
         self._settling = self._topics_due = False
@@ -99,11 +99,11 @@ class GroupService(Component):
     def start(self, *, upkeep: bool = False) -> None:
         """Start the clocks of the loaded group; requests may come now. With ``upkeep`` it ends once it is idle."""
         self.machine.loaded(self.now())
-        self._arm()
+        self._set_timer()
         self._settle_later()
         if upkeep:
             self._touched = -math.inf
-        self.after(0.0 if upkeep else self._idle_s, self._deciding.call, self._look_idle)
+        self.after(0.0 if upkeep else self._idle_s, self._deciding.call, self._check_idle)
 
     # Requests
 
@@ -149,7 +149,7 @@ class GroupService(Component):
         if isinstance(message, m.DeleteGroup) and not self.machine.exists:
             # Deleting many groups must not leave as many processes waiting to be idle.
             self._touched = -math.inf
-            self._look_idle()
+            self._check_idle()
 
     def topics_changed(self, newest: Callable[[], Known]) -> None:
         """Take over the topics that ``newest`` returns when the earlier decisions are made."""
@@ -191,7 +191,7 @@ class GroupService(Component):
         self._line.add(self._carry_out(step))
         if step.pending is not None:
             self._settle_later()
-        self._arm()
+        self._set_timer()
 
     def _carry_out(self, step: Step) -> Steps[None]:
         if step.records:
@@ -291,31 +291,31 @@ class GroupService(Component):
 
     # Time
 
-    def _arm(self) -> None:
+    def _set_timer(self) -> None:
         # Without the microsecond, rounding could make the alarm too early again and again.
         self._alarm.set(self.machine.deadline + self._stalled_s + 1e-6)
 
     def _stalled(self, seconds: float) -> None:
         self._stalled_s += seconds
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self._deciding.add(self._elapsed(self.now()))
 
     def _elapsed(self, now: Now) -> Steps[None]:
         """``now`` is when the timer went off: heartbeats that have come since then still wait in the line."""
         if now.mono < self.machine.deadline:
-            self._arm()
+            self._set_timer()
         else:
             self.follow((yield from aside(partial(self.machine.elapsed, now), long=self.machine.takes_long())))
 
-    def _look_idle(self) -> None:
+    def _check_idle(self) -> None:
         """End this service when the group has been idle for a while, after dropping what is past its retention."""
         if self.leaving:
             return
         rest = self._touched + self._idle_s - self.loop.time()
         if rest > 0 or not self.machine.idle:
             backoff_s = min(self.loop.time() - self._began, self._grace_s) if not self.machine.idle else 0.0
-            self.after(max(min(rest, self._idle_s), self._idle_s / 4, backoff_s), self._deciding.call, self._look_idle)
+            self.after(max(min(rest, self._idle_s), self._idle_s / 4, backoff_s), self._deciding.call, self._check_idle)
             return
         self.leaving = True
         self.follow(self.machine.expire(self.now()))

@@ -1,5 +1,10 @@
 """The actor of a group index: it follows its partition's log, answers from it, and asks for upkeep.
 
+Receives (-> the reply): ``ReadGroup`` -> ``GroupRead``; ``ListGroups`` -> ``GroupsListed``; ``ListPositions`` ->
+``PositionsListed``; ``DescribeGroup`` -> ``GroupDescribed``; ``FetchOffsets`` -> ``OffsetsFetched``.
+
+Sends ``Watch`` to its partition, ``TopicsGone`` and ``UseKafkaFormat`` to Coordinators, ``EnsureCoordinator`` to Node.
+
 It writes nothing. A group without a Coordinator may need upkeep: retention, positions in deleted topics, members that
 may be dead. That is the work of the group's own Coordinator. The index asks Node to start it, for a few groups at a
 time.
@@ -46,7 +51,7 @@ FIRST_UPKEEP_S = 5.0
 UPKEEPS = 4
 UPKEEP_S = 20.0
 
-Question = m.ReadGroup | m.ListGroups | m.ListPositions | m.DescribeGroup | m.FetchOffsets
+IndexRequest = m.ReadGroup | m.ListGroups | m.ListPositions | m.DescribeGroup | m.FetchOffsets
 
 
 class IndexShell(CompanionShell):
@@ -68,7 +73,7 @@ class IndexShell(CompanionShell):
         self._loading: dict[Lane, list[tuple[Stored, bool]]] = {}
         self._asked: dict[str, float] = {}
         self._existing: set[str] = set()
-        self._look_again = asyncio.Event()
+        self._upkeep_due = asyncio.Event()
 
     async def start(self) -> None:
         """Read all that the partition's leader knows to be committed; then keep up, and look after the groups."""
@@ -86,14 +91,14 @@ class IndexShell(CompanionShell):
         log.info("%d groups indexed in %.2f s", len(self.index.groups), self.loop.time() - began)
         self._topics.start()
         self.spawn(self._tail.follow())
-        self.spawn(self._look_after())
+        self.spawn(self._run_upkeep())
         self.listen(index_socket(spec.topic_id, spec.partition))
 
     def _take(self, batch: memoryview, header: BatchHeader) -> None:
         for skipped in self.index.take(batch, header):
             log.warning("%s", skipped)
 
-    # Questions of gateways, and of Coordinators that load their groups
+    # Requests of gateways, and of Coordinators that load their groups
 
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
         """Forget the Coordinator at this lane."""
@@ -102,8 +107,8 @@ class IndexShell(CompanionShell):
         if group is not None and self._coordinators.get(group) is lane:
             del self._coordinators[group]
 
-    @handles(*get_args(Question))
-    async def _answer(self, lane: Lane, request: int, message: Question) -> m.Message:
+    @handles(*get_args(IndexRequest))
+    async def _answer(self, lane: Lane, request: int, message: IndexRequest) -> m.Message:
         try:
             if isinstance(message, m.ReadGroup):
                 await self._tail.reach(message.end, REACH_S)
@@ -113,7 +118,7 @@ class IndexShell(CompanionShell):
         except KafkaError as error:
             return m.Refused(code=error.code, reason=str(error))
 
-    def _look_up(self, lane: Lane, message: Question) -> Steps[m.Message]:
+    def _look_up(self, lane: Lane, message: IndexRequest) -> Steps[m.Message]:
         index = self.index
         match message:
             case m.ReadGroup():
@@ -163,27 +168,27 @@ class IndexShell(CompanionShell):
         # All Coordinators are told: the index may be behind them, so it cannot tell which groups have such positions.
         for lane in self._coordinators.values():
             lane.tell(m.TopicsGone(topic_ids=gone))
-        self._look_again.set()
+        self._upkeep_due.set()
 
     def _follow_format(self) -> None:
         before, self.index.kafka_format = self.index.kafka_format, writes_kafka_format(self._topics.image)
         if self.index.kafka_format and not before:
             for lane in self._coordinators.values():
                 lane.tell(m.UseKafkaFormat())
-            self._look_again.set()
+            self._upkeep_due.set()
 
-    async def _look_after(self) -> None:
+    async def _run_upkeep(self) -> None:
         await self._topics.known.wait()
         await asyncio.sleep(FIRST_UPKEEP_S)
         while True:
-            self._look_again.clear()
+            self._upkeep_due.clear()
             await self._tail.catch_up()
             for group in list(self.index.groups):
                 if group not in self._coordinators and await self._line.run(self._is_due(group)):
-                    await self._have_upkeep(group)
+                    await self._request_upkeep(group)
             try:
                 async with asyncio.timeout(OFFSETS_CHECK_MS / 1000):
-                    await self._look_again.wait()
+                    await self._upkeep_due.wait()
             except TimeoutError:
                 continue
 
@@ -191,7 +196,7 @@ class IndexShell(CompanionShell):
         now = Now(self.loop.time(), self.system.now_ms())
         return (yield from self.index.about(group, partial(self.index.due, group, self._existing, now)))
 
-    async def _have_upkeep(self, group: str) -> None:
+    async def _request_upkeep(self, group: str) -> None:
         """Ask Node for this group's Coordinator, once fewer than ``UPKEEPS`` are under way."""
         spec = self.spec
         while len(self._asked) >= UPKEEPS:

@@ -1,8 +1,8 @@
 """One group, whichever protocol its members speak: the coordinator's machine. Pure.
 
 ``handle(token, request, now, fresh_id) -> Step`` and ``elapsed(now) -> Step`` while it serves, ``replay(record)`` while
-it loads (then ``loaded(now)``). See ``Step`` for what the shell owes: records atomically, answers in order and only
-after every record made before them is committed.
+it loads (then ``loaded(now)``). See ``Step`` for what the shell must do: append the records atomically, and answer in
+order, only after every record made before them is committed.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class GroupMachine:
     def __init__(self, group: str, settings: GroupsSection, may_describe: MayDescribe | None = None) -> None:
         self.group = group
         self._may_describe = may_describe
-        self._of_node = settings
+        self._node_settings = settings
         self.settings: GroupsSection = settings
         self.membership: ClassicGroup | ConsumerGroup | ShareGroup | None = None
         self.offsets: Offsets = Offsets(group, settings)
@@ -81,7 +81,7 @@ class GroupMachine:
 
     def configure(self, configs: Mapping[str, str]) -> None:
         """Take over the settings of this group itself. They apply from each member's next heartbeat on."""
-        self.settings = settings_for(self._of_node, configs)
+        self.settings = settings_for(self._node_settings, configs)
         if self.membership is not None:
             self.membership.settings = self.settings
 
@@ -119,7 +119,7 @@ class GroupMachine:
         step = Step()
         if (answer := self._decide(token, request, now, fresh_id, step)) is not None:
             step.reply(token, answer)
-        self._give_back(now, step)
+        self._downgrade_if_only_classic(now, step)
         return step
 
     def _decide(self, token: Token, request: Request, now: Now, fresh_id: str, step: Step) -> m.Message | None:
@@ -175,7 +175,7 @@ class GroupMachine:
             self.membership.elapsed(now, step)
         elif self.membership is not None:
             self.membership.elapsed(self.topics, now, step)
-            self._give_back(now, step)
+            self._downgrade_if_only_classic(now, step)
         if now.mono >= self._check_at:
             self._check_at = now.mono + OFFSETS_CHECK_MS / 1000
             step.records += self.expire(now).records
@@ -196,7 +196,7 @@ class GroupMachine:
             subscribed = group.subscribed()
         step.records += self.offsets.drop(self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed))
         if group is not None and self.idle and not self.offsets:
-            self._bury(step)
+            self._write_tombstones(step)
         return step
 
     def topics_gone(self, topic_ids: Collection[str]) -> Step:
@@ -264,9 +264,9 @@ class GroupMachine:
     def _consumer(self) -> ConsumerGroup:
         if isinstance(self.membership, ConsumerGroup):
             return self.membership
-        return self._become(ConsumerGroup(self.group, self.settings))
+        return self._set_consumer_group(ConsumerGroup(self.group, self.settings))
 
-    def _become(self, group: ConsumerGroup) -> ConsumerGroup:
+    def _set_consumer_group(self, group: ConsumerGroup) -> ConsumerGroup:
         self.membership, group.patterns, group.may_describe = group, self._patterns, self._may_describe
         return group
 
@@ -290,10 +290,10 @@ class GroupMachine:
         if isinstance(group, ConsumerGroup) and group.members:
             if not self.migrates and not any(member.classic for member in group.members.values()):
                 return m.GroupJoined(code=INCONSISTENT, member_id=request.member_id)
-            if not classic_members.takes_the_last_place(group, request):
+            if not classic_members.replaces_last_consumer_member(group, request):
                 return classic_members.join(group, request, self.topics, now, fresh_id, step)
             group.remove(group.members[group.static[request.instance_id or ""]], now, step)
-            self._give_back(now, step)
+            self._downgrade_if_only_classic(now, step)
             assert not isinstance(self.membership, ShareGroup)
             group = self.membership
         if isinstance(group, ConsumerGroup):
@@ -319,7 +319,7 @@ class GroupMachine:
             error = errors.UnknownMemberIdError if request.member_epoch > JOIN else errors.GroupIdNotFoundError
             raise error(f"{self.group} is not a consumer group")
         if group is not None and group.state is not ClassicState.EMPTY:
-            return self._take_along(group, request, now, fresh_id, step)
+            return self._upgrade_and_join(group, request, now, fresh_id, step)
         fresh = self._consumer()
         fresh.group_epoch = fresh.assignment_epoch = group.generation if group is not None else 0
         return fresh.heartbeat(request, self.topics, now, fresh_id, step)
@@ -343,7 +343,7 @@ class GroupMachine:
         self._share().drop_topics(set(request.drop), step)
         return 0
 
-    def _take_along(
+    def _upgrade_and_join(
         self, classic: ClassicGroup, request: m.ConsumerHeartbeat, now: Now, fresh_id: str, step: Step
     ) -> m.Message:
         """Let the first member of the consumer protocol join a classic group that has members, and change its
@@ -355,7 +355,7 @@ class GroupMachine:
         except ValueError as error:
             reason = f"{self.group} is a classic group and cannot become a consumer group now: {error}"
             raise errors.GroupIdNotFoundError(reason) from error
-        self._become(group)
+        self._set_consumer_group(group)
         try:
             return group.heartbeat(request, self.topics, now, fresh_id, step)
         finally:
@@ -364,7 +364,7 @@ class GroupMachine:
             for joining, again in migration.joining(classic):
                 step.reply(joining, classic_members.join(group, again, self.topics, now, "", step))
 
-    def _give_back(self, now: Now, step: Step) -> None:
+    def _downgrade_if_only_classic(self, now: Now, step: Step) -> None:
         """Make this a classic group, if its last member of the consumer protocol is gone."""
         if isinstance(self.membership, ConsumerGroup) and self.membership.only_classic:
             self.membership = migration.downgraded(self.membership, now, step)
@@ -425,10 +425,10 @@ class GroupMachine:
             return errors.GroupIdNotFoundError.code
         if not self.idle:
             return errors.NonEmptyGroupError.code
-        self._bury(step)
+        self._write_tombstones(step)
         return 0
 
-    def _bury(self, step: Step) -> None:
+    def _write_tombstones(self, step: Step) -> None:
         step.records += self.offsets.drop(self.offsets.newest)
         if isinstance(self.membership, ConsumerGroup):
             step.records += self.membership.tombstones()

@@ -27,7 +27,9 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
     subscribed_regex: str | None = None
     assignor: str | None = None
     epoch: int = 0
+    """The assignment epoch that the member has reached; 0 for a new member."""
     previous_epoch: int = 0
+    """The epoch before that. A member that has missed an answer may still send it."""
     owned: Partitions = msgspec.field(default_factory=set)
     revoking: Partitions = msgspec.field(default_factory=set)
     since: dict[tuple[str, int], int] = msgspec.field(default_factory=dict)

@@ -30,6 +30,7 @@ class ShareGroup:
         self.group = group
         self.settings = settings
         self.group_epoch: int = 0
+        """Grows when topics or subscriptions change. A member's next heartbeat raises its member epoch to this."""
         self.members: dict[str, ShareMemberValue] = {}
         self.topics: dict[str, tuple[str, int]] = {}
         """The topics in which the group may have state. A topic stays here after its last member has left."""

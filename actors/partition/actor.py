@@ -1,4 +1,26 @@
-"""Partition: the actor that is the one writer of a topic-partition in one leader epoch."""
+"""Partition: the actor that is the one writer of a topic-partition in one leader epoch.
+
+Receives (-> the reply, which may also be ``Refused``):
+
+- from Gateways and other writers: ``Append``, ``AppendCopy``, ``WriteMarker`` -> ``Appended``;
+  ``OpenWriter`` -> ``WriterOpened``;
+- from readers: ``Watch`` -> ``Advanced``; ``FindOffset`` -> ``OffsetFound``; ``FindEpochEnd`` -> ``EpochEndFound``;
+- for admin requests: ``TrimLog`` -> ``LogTrimmed``; ``ListProducers`` -> ``ProducersListed``;
+  ``DescribeLog`` -> ``LogDescribed``;
+- from followers: ``FetchLog`` -> ``LogFetched``; ``Persisted``;
+- from Node: ``Slice`` (the partition's leader, replicas and ISR), ``Configure``.
+
+Sends:
+
+- to followers whose fetch waits for records: ``Watermark``, ``FetchStands``;
+- to Gateways: ``Advanced``, ``WatchEnded``, ``VerifyTransaction``, ``HoldAppends``, ``ResumeAppends``;
+- to Node: ``AlterPartition`` (an ISR proposal for the controller), ``DiskFull``;
+- to the schema registry: ``JudgeSchemas``, ``CheckPayloads``;
+- to Tiering: ``SearchRemote``, and the messages of ``storage.upkeep``.
+
+Messages travel on *lanes*, the connections between actors. This file starts and stops the leader. ``leader`` handles
+the messages and does the I/O. ``machine`` decides, and explains when a record is acknowledged.
+"""
 
 from __future__ import annotations
 
@@ -39,29 +61,29 @@ class PartitionShell(LogShell[LeaderService]):
         super().__init__(spec, system, shared)
         # When the worker opens the log; None: at the start.
         self.openings: Openings | None = openings
-        # Node's questions for the log's figures that wait until the log is open.
-        self._asked: list[tuple[Lane, int]] = []
+        # Node's ``DescribeLog`` requests that wait until the log is open.
+        self._describe_requests: list[tuple[Lane, int]] = []
 
     async def start(self) -> None:
         """Lead the log, or only listen until a request needs the log."""
-        if self.openings is None or not self._can_wait():
-            # The greeting leaves first, so Node answers it while the log is opened.
+        if self.openings is None or not self._can_open_later():
+            # ``Hello`` is sent first, so Node answers it while the log is opened.
             await asyncio.sleep(0)
             await self._lead()
             return
-        self._early = EarlyMessages(self.system, self._path, self._needed)
-        # Node's questions may have come before.
-        if self._asked:
-            self._needed()
+        self._early = EarlyMessages(self.system, self._path, self._request_open)
+        # Node's requests may have come before.
+        if self._describe_requests:
+            self._request_open()
         self.openings.later(self)
 
-    def _can_wait(self) -> bool:
+    def _can_open_later(self) -> bool:
         """Whether the log may stay closed for now: no move, no follower, no coordinator, no recovery to report."""
         slice = self.spec.slice
         alone = len(slice.replicas) == 1 and not slice.recovering
         return alone and not self.spec.moved and self.spec.topic not in INTERNAL_TOPICS
 
-    def _needed(self) -> None:
+    def _request_open(self) -> None:
         if self.openings is not None and self._opening is None:
             self.openings.need(self)
 
@@ -114,7 +136,7 @@ class PartitionShell(LogShell[LeaderService]):
         return socket_path(self.spec.run_dir, leader_socket(self.spec.topic_id, self.spec.partition))
 
     async def _lead(self, early: EarlyMessages | None = None) -> None:
-        """Recover, begin the epoch, serve."""
+        """Recover the log, begin the leader epoch, and serve requests."""
         spec = self.spec
         await self.serve(
             lambda log: LeaderService(
@@ -135,7 +157,7 @@ class PartitionShell(LogShell[LeaderService]):
         assert self.serving is not None
         if early is not None:
             self.serving.take_over(early)
-        asked, self._asked = self._asked, []
+        asked, self._describe_requests = self._describe_requests, []
         for lane, request in asked:
             lane.reply(request, self.serving.described())
 
@@ -144,8 +166,8 @@ class PartitionShell(LogShell[LeaderService]):
         if self.serving is not None:
             lane.reply(request, self.serving.described())
         else:
-            self._asked.append((lane, request))
-            self._needed()
+            self._describe_requests.append((lane, request))
+            self._request_open()
 
     def _report_full(self) -> None:
         """Ask for another leader. This one serves reads meanwhile: the other disks may be full too."""

@@ -5,8 +5,8 @@ up by definition. The lag of any other follower counts from the last moment at w
 caught up. Under a steady load a follower is never current, so a *mark* is set at the leader's end. A follower that
 reaches the mark counts as caught up at the time when the mark was set. Then the next mark is set.
 
-The time from a mark until the follower reaches it is a *round*. A member of the ISR whose rounds are long is slow, not
-dead, and may lag for longer. The producers with acks=all wait for it, so an overloaded cluster slows down.
+The time from a mark until the follower reaches it is its catch-up time, or *round*. A member of the ISR whose rounds
+are long is slow, not dead, and may lag for longer. Producers with acks=all wait, so an overloaded cluster slows down.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from typing import Final, final
 from ..messages import FetchLog
 
 NEVER: Final = float("-inf")
-# A member may lag for so many times the shorter of two rounds in a row. One pause alone changes nothing.
+# The allowed lag is this multiple of the shorter of two consecutive rounds, so one pause does not extend it.
 ROUNDS: Final = 10.0
-# That is at most so many times the configured lag, and at most ``LONGEST_S``. It holds for up to ``HOLD_S``.
+# It is at most ``GROWTH`` times the configured lag, and at most ``LONGEST_S``. It holds for up to ``HOLD_S``.
 GROWTH: Final = 6.0
 LONGEST_S: Final = 9.0
 HOLD_S: Final = 15.0
@@ -33,9 +33,14 @@ class Follower:
     - ``end``: the follower's durable end; -1 if unknown.
     - ``acknowledged``: the highest durable end that the follower's directory has had in this epoch.
     - ``lost``: the follower came back with less than ``acknowledged``, and gets nothing until it has left the ISR.
+    - ``broker_epoch``, ``incarnation``: which registration of the node, and which start of its Replica, fetches.
+    - ``member``: whether the follower is in the committed ISR.
     - ``partition_epoch``: the newest partition epoch that the follower has heard of.
     - ``left_at``: the partition epoch at which the follower left the ISR, or was first seen outside. A Replica that
       ended with a lost log has never heard of that epoch, so its late messages cannot bring it back.
+
+    Invariants: ``end <= acknowledged``. ``offset``, ``acknowledged`` and ``mark_end`` are at most the leader's end.
+    ``left_at <= Isr.partition_epoch``.
     """
 
     def __init__(self, node: int, caught_up_at: float = NEVER, left_at: int = -1, member: bool = False) -> None:
@@ -52,23 +57,25 @@ class Follower:
         self.partition_epoch: int = -1
         self.left_at: int = left_at
         self.member: bool = member
+        # The fetch that waits for new records.
         self.parked: FetchLog | None = None
-        # None: the fetch stands until there are new records.
+        # None: the parked fetch has no timeout.
         self.parked_until: float | None = None
         # The watermark, log start and remote end that the follower was last told.
         self.high_watermark: int = -1
         self.log_start: int = -1
         self.remote_end: int = -1
+        # The mark: the leader's end at the time ``mark_at``.
         self.mark_end: int = -1
         self.mark_at: float = NEVER
-        # The last round, and when it ended.
+        # The last catch-up time, and when it was measured.
         self.round_s: float = 0.0
         self.round_at: float = NEVER
-        # The longest of the rounds that count, and when it ended.
+        # The slowest recent catch-up time, and when it was measured. It extends the allowed lag.
         self.slow_s: float = 0.0
         self.slow_at: float = NEVER
 
-    def older(self, fetch: FetchLog) -> bool:
+    def is_stale_fetch(self, fetch: FetchLog) -> bool:
         """Whether this fetch comes from an earlier start of the replica than the one that is known."""
         return (fetch.broker_epoch, fetch.incarnation) < (self.broker_epoch, self.incarnation)
 
@@ -89,21 +96,21 @@ class Follower:
         self.partition_epoch = partition_epoch
         return True
 
-    def seen(self, member: bool, partition_epoch: int) -> None:
+    def note_membership(self, member: bool, partition_epoch: int) -> None:
         """Note whether the follower is in the ISR as of this partition epoch."""
         if self.member and not member:
             self.left_at = partition_epoch
         self.member = member
 
-    def current(self, leader_end: int) -> bool:
+    def is_current(self, leader_end: int) -> bool:
         """Whether the follower has an open lane and holds the leader's whole log."""
         return self.lane is not None and self.end >= leader_end
 
     def lag_s(self, leader_end: int, now: float) -> float:
         """The seconds since the follower was last caught up; 0 for a current follower."""
-        return 0.0 if self.current(leader_end) else now - self.caught_up_at
+        return 0.0 if self.is_current(leader_end) else now - self.caught_up_at
 
-    def allowed_s(self, lag_time_max_s: float, now: float) -> float:
+    def allowed_lag_s(self, lag_time_max_s: float, now: float) -> float:
         """How long this member of the ISR may lag."""
         if self.lane is None or now > self.slow_at + HOLD_S:
             return lag_time_max_s
@@ -129,13 +136,13 @@ class Follower:
 
     def grown(self, old_end: int, new_end: int, now: float) -> None:
         """The leader's log has grown: the clock of a current follower begins to run."""
-        if self.current(old_end):
+        if self.is_current(old_end):
             self.caught_up_at = now
             self.mark_end, self.mark_at = new_end, now
 
     def closed(self, leader_end: int, now: float) -> None:
         """The follower's lane has closed. The follower's durable end stays valid."""
-        if self.current(leader_end):
+        if self.is_current(leader_end):
             self.caught_up_at = now
         self.lane = None
         self.parked = None

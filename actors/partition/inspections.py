@@ -69,7 +69,7 @@ class Inspections:
         if not needed and (self._line is None or not self._line.jobs):
             self._accept(mail, batch)
             return
-        line = self._made_line()
+        line = self._ensure_line()
         if not mail.writer and (line.jobs >= WAITING_MAX or self._bytes >= BYTES_MAX):
             # With this code producers send the batch again.
             self._refuse(mail, NotEnoughReplicasError("too many batches wait for the check of their records"))
@@ -97,12 +97,12 @@ class Inspections:
         if self._validation is not None:
             self._validation.close()
 
-    def _made_line(self) -> Line:
+    def _ensure_line(self) -> Line:
         if self._line is None:
             self._line = Line(self._system.pacer, self._system.loop)
         return self._line
 
-    def _made_validation(self) -> Validation:
+    def _ensure_validation(self) -> Validation:
         if self._validation is None:
             from .validation import Validation
 
@@ -111,7 +111,7 @@ class Inspections:
 
     def _wake(self) -> None:
         """One request may wake thousands of logs. They take turns, so the batches of open logs pass them."""
-        line = self._made_line()
+        line = self._ensure_line()
         if not line.jobs:
             line.call(self._open_files)
 
@@ -128,7 +128,7 @@ class Inspections:
                 if self._log.config.subject_strategies and not mail.writer:
                     if self._system.loop.time() > mail.deadline + LATE_S:
                         raise NotEnoughReplicasError("the batch has waited too long for the check of its records")
-                    yield from self._made_validation().check(view, batch.header, self._log.config)
+                    yield from self._ensure_validation().check(view, batch.header, self._log.config)
                 batch.inspected = yield from inspect(view, batch.header, self._log.config, self._system.now_ms())
         except KafkaError as error:
             # The traceback and the cause would keep the decompressed records in memory.

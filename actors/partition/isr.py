@@ -43,13 +43,16 @@ class Isr:
 
     def __init__(self, committed: frozenset[int], partition_epoch: int) -> None:
         self.committed: frozenset[int] = committed
+        # The version of ``committed``. The controller raises it with each change of the partition.
         self.partition_epoch: int = partition_epoch
         self.proposed: frozenset[int] | None = None
         # The members of the committed ISR and of the proposed ISR.
         self.maximal: frozenset[int] = committed
         # The ``min.insync.replicas`` of the controller's answer, while no slice is as new as that answer; else 0.
         self.min_insync: int = 0
+        # The partition epoch of the newest slice. Invariant: _heard_epoch <= partition_epoch.
         self._heard_epoch = partition_epoch
+        # The number of the newest proposal. Answers to earlier ones are ignored.
         self.number: int = 0
         # Whether an answer to proposal ``number`` is still to come.
         self.asked: bool = False

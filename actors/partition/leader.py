@@ -89,7 +89,7 @@ OnAltered = Callable[[PartitionAltered | int], None]
 """What the controller said to a proposal, or the code of its refusal (0: no answer)."""
 
 
-def _nobody(message: AlterPartition, on_altered: OnAltered) -> None:
+def _drop_proposal(message: AlterPartition, on_altered: OnAltered) -> None:
     """Drop the proposal: a leader without a Node cannot reach the controller."""
 
 
@@ -113,7 +113,7 @@ class LeaderService:
         fatal: Callable[[errors.StorageError], object],
         slice: Slice | None = None,
         lag_time_max_s: float = 1.5,
-        propose: Callable[[AlterPartition, OnAltered], object] = _nobody,
+        propose: Callable[[AlterPartition, OnAltered], object] = _drop_proposal,
         syncs: SharedSyncs,
         early: EarlyMessages | None = None,
         on_full: Callable[[], object] = lambda: None,
@@ -127,7 +127,7 @@ class LeaderService:
         self.log = log
         self._topic = topic
         # Whether the topic is a copy, which only its mirror writes.
-        self._marked = bool(log.config.mirror)
+        self._is_mirrored = bool(log.config.mirror)
         self._time = loop.time
         self._now_ms = system.now_ms
         self._fatal = fatal
@@ -135,7 +135,7 @@ class LeaderService:
         self._mail: list[Mail] = []
         # None until the first batch is posted.
         self._plan_drain: Callable[[], object] | None = None
-        self._inspections = Inspections(log, system, self._accept, self._turn_away, self._drain, path.parent, topic)
+        self._inspections = Inspections(log, system, self._accept, self._refuse_early, self._drain, path.parent, topic)
         self._system = system
         self._key = hello.topic_id or "", hello.partition or 0
         # None until the first request about offsets.
@@ -167,7 +167,7 @@ class LeaderService:
         # Whether each follower had room for producers at its last fetch.
         self._has_room: dict[int, bool] = {}
         self._warned_at = float("-inf")
-        self.writer: Writer = Writer(log, hello.epoch, self._room, self._full)
+        self.writer: Writer = Writer(log, hello.epoch, self._room, self._handle_full_disk)
         self.syncer: LogSyncer = LogSyncer(log, system, done=self._synced, fatal=fatal, syncs=syncs)
         self._listener: LaneListener | None = None
         self.publisher: Publisher = Publisher(system, hello, log.store.directory, path.parent)
@@ -287,7 +287,7 @@ class LeaderService:
             self._run(self.machine.watch(lane, ticket, message.epoch, message.offset))
         elif type(message) is WriteMarker:
             mail = Mail(ticket, message.epoch, ACKS_ALL, self._time() + message.timeout_ms / 1000, message)
-            self._inspections.then(partial(self._verifying().take_marker, mail, message.producer_id))
+            self._inspections.then(partial(self._ensure_verification().take_marker, mail, message.producer_id))
         elif type(message) is OpenWriter:
             self._inspections.then(partial(self._open_writer, lane, ticket, message))
         else:
@@ -296,12 +296,12 @@ class LeaderService:
                 if type(message) is AppendCopy:
                     self._copy(ticket, message, frame.view)
                 elif type(message) is ListProducers:
-                    self._check(message.epoch)
+                    self._check_epoch(message.epoch)
                     lane.reply(request, ProducersListed(producers=self.writer.transactions.listed()))
                 elif type(message) is DescribeLog:
                     lane.reply(request, self.described())
                 else:
-                    self._made_queries().dispatch(lane, request, message)
+                    self._ensure_queries().dispatch(lane, request, message)
             except (errors.KafkaError, errors.StorageError) as error:
                 self._fail(ticket, error)
 
@@ -312,8 +312,8 @@ class LeaderService:
 
     def _accept(self, mail: Mail, batch: Batch) -> None:
         frame = batch.frame
-        if claims_transaction(frame.data) and not self._marked and self.machine.check_epoch(mail.epoch) is None:
-            self._verifying().take_batch(mail)
+        if claims_transaction(frame.data) and not self._is_mirrored and self.machine.check_epoch(mail.epoch) is None:
+            self._ensure_verification().take_batch(mail)
         elif frame.alone:
             self._mail.append(mail)
             self._drain()
@@ -321,7 +321,7 @@ class LeaderService:
             self._post(mail)
 
     def _copy(self, ticket: Ticket, message: AppendCopy, records: memoryview) -> None:
-        self._check(message.epoch)
+        self._check_epoch(message.epoch)
         check_mark(self.log, self._topic, message.mirror)
         deadline = self._time() + message.timeout_ms / 1000
         self._mail.append(Mail(ticket, message.epoch, ACKS_ALL, deadline, Copy(message, records)))
@@ -348,7 +348,7 @@ class LeaderService:
         if not lane.closed:
             self._run(self.machine.open_writer(lane, ticket, message.epoch, message.writer, message.incarnation))
 
-    def _verifying(self) -> Verification:
+    def _ensure_verification(self) -> Verification:
         if self._verification is None:
             mailbox = Mailbox(self._post, self._drain, self._refuse)
             self._verification = Verification(self.log, self.writer.transactions, mailbox)
@@ -357,7 +357,7 @@ class LeaderService:
     def _refuse(self, mail: Mail, error: errors.KafkaError) -> None:
         self._run([Refuse(mail, refusal(error, self.machine.epoch))])
 
-    def _turn_away(self, mail: Mail, error: errors.KafkaError) -> None:
+    def _refuse_early(self, mail: Mail, error: errors.KafkaError) -> None:
         self.writer.remember_early(mail)
         self._refuse(mail, error)
 
@@ -391,7 +391,7 @@ class LeaderService:
             self._records_end = RecordsEnd(self.log)
         return self._records_end
 
-    def _made_queries(self) -> Queries:
+    def _ensure_queries(self) -> Queries:
         if self._queries is None:
             self._queries = Queries(
                 self._system,
@@ -408,7 +408,7 @@ class LeaderService:
         return self._queries
 
     def described(self) -> LogDescribed:
-        """The log's figures."""
+        """The log's size, offsets and other metrics."""
         idle_ms = [self._now_ms() - producer.last_append_ms for producer in self.log.producers.in_transaction()]
         return LogDescribed(
             size=self.log.size,
@@ -424,7 +424,7 @@ class LeaderService:
             local_start=self.log.local_start if self.log.tier_id else -1,
         )
 
-    def _check(self, epoch: int) -> None:
+    def _check_epoch(self, epoch: int) -> None:
         error = self.machine.check_epoch(epoch)
         if error is not None:
             raise error
@@ -526,7 +526,7 @@ class LeaderService:
                 assert_never(effect)
 
     def _write(self, mail: list[Mail]) -> None:
-        if self._marked:
+        if self._is_mirrored:
             settled, broken = write_marked(self.log, self.writer, self._topic, mail, self._now_ms())
         else:
             settled, broken = self.writer.write(mail, self._now_ms())
@@ -534,8 +534,8 @@ class LeaderService:
         if broken is not None:
             self._fatal(broken)
 
-    def _full(self) -> None:
-        """A batch has found no room. If all disks are full, the leadership must not go round and round (L15)."""
+    def _handle_full_disk(self) -> None:
+        """A batch has found no room. If all disks are full, the leadership must not keep moving (L15)."""
         if self._time() >= self._warned_at + WARN_AGAIN_S:
             self._warned_at = self._time()
             log.warning("%s refuses records: %s", self.name, self._room.measure().refusal())
@@ -578,7 +578,7 @@ class LeaderService:
         if config.mirror != self.log.config.mirror:
             self._drain()
         self.log.configure(config)
-        self._marked = bool(config.mirror)
+        self._is_mirrored = bool(config.mirror)
         now = self._time()
         self._run(self.machine.set_durable(config.flush == "ack", now))
         self._run(self.machine.set_min_insync(config.min_insync_replicas, now))

@@ -1,8 +1,18 @@
 """What the leader of one topic-partition decides, for one leader epoch. Pure: no I/O, clock or randomness.
 
-The mailbox is the batch: the shell hands over all that waits, carries out the effects in their order, and reports what
-came of them (``written``, ``synced``, ``altered``), each of which may yield more effects. Offsets are ends: ``end`` 10
-means that records 0 to 9 are there. ``now`` is in seconds of a monotonic clock.
+Each method takes an event and returns effects. ``leader`` carries them out in order, and reports the results as further
+events. An end is exclusive: ``end`` 10 means that records 0 to 9 are there. ``now`` is in seconds of a monotonic clock.
+
+A batch is acknowledged in these steps:
+
+1. ``take`` checks all waiting batches, and returns one ``Write`` for them.
+2. ``written`` sends the new batches to the followers, and requests a ``Sync`` if the topic has flush=ack.
+3. ``synced`` raises the leader's *durable end*: the synced end with flush=ack, else the written end. ``fetched`` and
+   ``persisted`` raise a follower's durable end.
+4. After each of these results ``_acknowledge`` advances the high watermark, and answers the batches that are done.
+
+The ISR is the set of in-sync replicas. The *committed* ISR is the one that the controller has confirmed. The *maximal*
+ISR also has the members of a pending proposal.
 
 The rules, which docs/internals/replication.md explains (L1 to L14):
 
@@ -11,8 +21,8 @@ The rules, which docs/internals/replication.md explains (L1 to L14):
   smaller than ``min.insync.replicas`` (strict min ISR, KIP-966);
 * acks=all is answered when the watermark has passed the batch, and so is a duplicate of a batch that is not yet
   committed; acks=1 when this replica's own copy is as durable as the topic asks;
-* one notice a lane is armed for consumers at the tail, and carries whatever is newest when it fires;
-* a writer that opens a session drops its older incarnations: their appends are refused from then on
+* each lane has at most one waiting ``Watch``, which gets the newest state when the watermark passes its offset;
+* a writer that opens a session fences its older incarnations: their appends are refused from then on
   (docs/design/groups.md#one-writer-for-each-group);
 * followers: see ``progress``.
 """
@@ -84,16 +94,21 @@ class Machine:
                 broker_epoch=-1,
             )
         assert (slice.leader, slice.leader_epoch) == (node, epoch), "a leader starts with its own slice"
+        # The leader epoch. It never changes: each new epoch has a new machine. Invariant: epoch == slice.leader_epoch.
         self.epoch = epoch
         self.offsets: Offsets = Offsets(epoch_start=end, log_start=log_start, high_watermark=high_watermark, end=end)
         self.offsets.local_start = local_start
+        # The records below this offset are synced to disk. Invariant: synced_end <= offsets.end. It may be below the
+        # high watermark, with flush=os or after a start.
         self.synced_end: int = synced_end
         self.durable: bool = durable
         self.progress: Progress = Progress(self.offsets, epochs, slice, min_insync, lag_time_max_s, now)
         self._syncing = False
-        # Both are ordered by end.
+        # Appends with acks=all wait for the high watermark, and those with acks=1 for the leader's durable end. Both
+        # lists are ordered by end.
         self._committing: list[_Waiter] = []
         self._persisting: list[_Waiter] = []
+        # Each lane's waiting ``Watch``, and the offset that the high watermark must pass.
         self._watches: dict[Hashable, tuple[Ticket, int]] = {}
         # The newest incarnation of each writer that opened a session in this epoch.
         self._writers: dict[str, int] = {}
@@ -101,10 +116,10 @@ class Machine:
         self._writer_lanes: dict[str, Hashable] = {}
         self._lane_writers: dict[Hashable, dict[str, None]] = {}
         # The writers whose lanes have closed, in the order of closing.
-        self._parted_writers: dict[str, None] = {}
+        self._closed_writers: dict[str, None] = {}
         # The highest incarnation of all forgotten writers. The incarnations of one partition's writers come from one
         # counter, so this refuses each older incarnation of a forgotten writer.
-        self._forgotten = -1
+        self._forgotten_incarnation = -1
         # The last ``Append.attempt`` of each writer in which a batch was refused.
         self._refused_attempts: dict[str, int] = {}
 
@@ -132,17 +147,17 @@ class Machine:
         """
         effects: list[Effect] = []
         if self.unsynced and self.offsets.high_watermark < self.offsets.end:
-            self._ask_sync(effects)
-        self.progress.review(effects, now)
-        self._settle(effects, now)
-        self.progress.look_again(now)
+            self._request_sync(effects)
+        self.progress.review_isr(effects, now)
+        self._acknowledge(effects, now)
+        self.progress.schedule_tick(now)
         return effects
 
     def sync_inherited(self) -> list[Effect]:
         """Ask for the sync that ``start`` has put off, unless an append has done so."""
         effects: list[Effect] = []
         if self.unsynced:
-            self._ask_sync(effects)
+            self._request_sync(effects)
         return effects
 
     @property
@@ -155,7 +170,7 @@ class Machine:
         effects: list[Effect] = []
         accepted: list[Mail] = []
         for item in mail:
-            error = self._objection(item)
+            error = self._append_error(item)
             if error is None:
                 accepted.append(item)
             else:
@@ -164,7 +179,7 @@ class Machine:
             effects.append(Write(accepted))
         return effects
 
-    def _objection(self, item: Mail) -> errors.KafkaError | None:
+    def _append_error(self, item: Mail) -> errors.KafkaError | None:
         if item.epoch != self.epoch or self.progress.resigned:
             return self.check_epoch(item.epoch)
         if item.writer and self._writers.get(item.writer) != item.incarnation:
@@ -215,8 +230,8 @@ class Machine:
                 # Followers work while we sync: their answer may be here first.
                 self.progress.grown(effects, before, now)
         if self.unsynced:
-            self._ask_sync(effects)
-        self._settle(effects, now)
+            self._request_sync(effects)
+        self._acknowledge(effects, now)
         if self.waiting:
             for item in batches:
                 self.progress.wake_by(max(item.deadline, now + CHECK_S))
@@ -228,13 +243,13 @@ class Machine:
         The shell has taken all earlier mail, so no older batch can still be appended after that end.
         """
         error = self.check_epoch(epoch)
-        if error is None and incarnation < self._writers.get(writer, self._forgotten):
+        if error is None and incarnation < self._writers.get(writer, self._forgotten_incarnation):
             error = _fenced(writer, incarnation)
         if error is not None:
             return [Answer(ticket, refusal(error, self.epoch))]
         self._writers[writer], self._writer_lanes[writer] = incarnation, lane
         self._lane_writers.setdefault(lane, {})[writer] = None
-        self._parted_writers.pop(writer, None)
+        self._closed_writers.pop(writer, None)
         self._refused_attempts.pop(writer, None)
         return [Answer(ticket, WriterOpened(end=self.offsets.end))]
 
@@ -244,8 +259,8 @@ class Machine:
         effects: list[Effect] = []
         self.synced_end = max(self.synced_end, end)
         if self.unsynced:
-            self._ask_sync(effects)
-        self._settle(effects, now)
+            self._request_sync(effects)
+        self._acknowledge(effects, now)
         return effects
 
     @property
@@ -258,17 +273,17 @@ class Machine:
         self.durable = durable
         effects: list[Effect] = []
         if self.unsynced:
-            self._ask_sync(effects)
-        self._settle(effects, now)
+            self._request_sync(effects)
+        self._acknowledge(effects, now)
         return effects
 
     # Followers and the ISR ------------------------------------------------------------------------------------------
 
     def fetched(self, lane: Hashable, fetch: FetchLog, now: float) -> list[Effect]:
-        """A follower asks for more, and says thereby what it has."""
+        """Take a follower's fetch, which also reports the follower's log end and durable end."""
         effects: list[Effect] = []
         if (follower := self.progress.fetched(effects, lane, fetch, now)) is not None:
-            self._settle(effects, now)
+            self._acknowledge(effects, now)
             self.progress.serve(effects, follower, fetch, now)
         return effects
 
@@ -276,7 +291,7 @@ class Machine:
         """A follower reports its durable end."""
         effects: list[Effect] = []
         if self.progress.persisted(effects, lane, message, now):
-            self._settle(effects, now)
+            self._acknowledge(effects, now)
         return effects
 
     def slice_changed(self, slice: Slice, now: float) -> list[Effect]:
@@ -306,17 +321,17 @@ class Machine:
         """The topic's ``min.insync.replicas`` has changed."""
         self.progress.set_min_insync(min_insync)
         effects: list[Effect] = []
-        self._settle(effects, now)
+        self._acknowledge(effects, now)
         return effects
 
     def _isr_changed(self, effects: list[Effect], now: float) -> None:
         for follower in self.progress.followers.values():
             if (fetch := self.progress.isr_changed(effects, follower, now)) is not None:
-                self._settle(effects, now)
+                self._acknowledge(effects, now)
                 self.progress.serve(effects, follower, fetch, now)
-        self.progress.review(effects, now)
-        self._settle(effects, now)
-        self.progress.look_again(now)
+        self.progress.review_isr(effects, now)
+        self._acknowledge(effects, now)
+        self.progress.schedule_tick(now)
 
     # Time -----------------------------------------------------------------------------------------------------------
 
@@ -325,13 +340,13 @@ class Machine:
         effects: list[Effect] = []
         if self.progress.resigned:
             return effects
-        self.progress.woken(now)
+        self.progress.begin_tick(now)
         self._expire(effects, now)
         if self.progress.followers or self.progress.slice.recovering:
-            self.progress.review(effects, now)
+            self.progress.review_isr(effects, now)
         if self.progress.followers:
-            self._settle(effects, now)
-            self.progress.tend(effects, now)
+            self._acknowledge(effects, now)
+            self.progress.answer_parked(effects, now)
         if self.waiting:
             self.progress.wake_by(now + CHECK_S)
         return effects
@@ -367,7 +382,7 @@ class Machine:
         """This lane, a gateway's, a follower's or a writer's, is closed."""
         self._watches.pop(lane, None)
         if self._lane_writers:
-            self._writer_parted(lane)
+            self._close_writers(lane)
         if self.progress.followers:
             self.progress.lane_closed(lane, now)
         return []
@@ -429,35 +444,35 @@ class Machine:
 
     # Inside ---------------------------------------------------------------------------------------------------------
 
-    def _writer_parted(self, lane: Hashable) -> None:
-        """The last few stay known. Otherwise each end of a writer would refuse the others that are just starting."""
+    def _close_writers(self, lane: Hashable) -> None:
+        """Forget all but the last few closed writers. Forgetting one at once would fence others that are starting."""
         for writer in self._lane_writers.pop(lane, {}):
             if self._writer_lanes.get(writer) == lane:
                 del self._writer_lanes[writer]
-                self._parted_writers[writer] = None
-        for writer in list(self._parted_writers)[:-PARTED_MAX]:
-            del self._parted_writers[writer]
+                self._closed_writers[writer] = None
+        for writer in list(self._closed_writers)[:-PARTED_MAX]:
+            del self._closed_writers[writer]
             self._refused_attempts.pop(writer, None)
-            self._forgotten = max(self._forgotten, self._writers.pop(writer))
+            self._forgotten_incarnation = max(self._forgotten_incarnation, self._writers.pop(writer))
 
-    def _ask_sync(self, effects: list[Effect]) -> None:
+    def _request_sync(self, effects: list[Effect]) -> None:
         if not self._syncing:
             self._syncing = True
             effects.append(Sync())
 
-    def _own_end(self) -> int:
+    def _durable_end(self) -> int:
         return self.synced_end if self.durable else self.offsets.end
 
-    def _advance(self, effects: list[Effect], now: float) -> None:
+    def _advance_watermark(self, effects: list[Effect], now: float) -> None:
         """Move the watermark to the lowest durable end of the maximal ISR, and answer the watches below it."""
         offsets, progress = self.offsets, self.progress
         if len(progress.isr.committed) < progress.min_isr:
             return
-        lowest = self._own_end()
+        lowest = self._durable_end()
         if lowest > offsets.high_watermark and progress.followers:
             lowest = progress.lowest_end(lowest, now)
             inherits = offsets.high_watermark < lowest <= offsets.epoch_start
-            if inherits and not progress.may_inherit(effects, lowest, now):
+            if inherits and not progress.may_commit_inherited(effects, lowest, now):
                 return
         if lowest <= offsets.high_watermark:
             return
@@ -472,18 +487,19 @@ class Machine:
                 del self._watches[lane]
                 effects.append(Notify(ticket))
 
-    def _settle(self, effects: list[Effect], now: float) -> None:
+    def _acknowledge(self, effects: list[Effect], now: float) -> None:
+        """Advance the high watermark. Then answer acks=1 up to the durable end, and acks=all up to the watermark."""
         if self.progress.resigned:
             return
-        self._advance(effects, now)
-        own, committed = self._own_end(), self.offsets.high_watermark
+        self._advance_watermark(effects, now)
+        own, committed = self._durable_end(), self.offsets.high_watermark
         if self._persisting:
-            for waiter in _reached(self._persisting, own):
+            for waiter in _pop_reached(self._persisting, own):
                 effects.append(Answer(waiter.ticket, waiter.answer))
         if not self._committing or self._committing[0].end > committed:
             return
         short = len(self.progress.isr.committed) < self.progress.min_isr
-        for waiter in _reached(self._committing, committed):
+        for waiter in _pop_reached(self._committing, committed):
             if short:
                 error = errors.NotEnoughReplicasAfterAppendError(f"only {len(self.isr)} in-sync replicas are left")
                 effects.append(Answer(waiter.ticket, refusal(error, self.epoch)))
@@ -491,7 +507,7 @@ class Machine:
                 effects.append(Answer(waiter.ticket, waiter.answer))
 
     def _resign(self) -> list[Effect]:
-        """Send the followers away, and refuse all waiting requests."""
+        """Disconnect the followers, and refuse all waiting requests."""
         effects: list[Effect] = []
         self.progress.resign(effects)
         error = self.check_epoch(self.epoch)
@@ -514,7 +530,7 @@ def _enqueue(waiters: list[_Waiter], waiter: _Waiter) -> None:
         waiters.append(waiter)
 
 
-def _reached(waiters: list[_Waiter], end: int) -> list[_Waiter]:
+def _pop_reached(waiters: list[_Waiter], end: int) -> list[_Waiter]:
     """Remove and return those that wait for no more than this end."""
     count = 0
     while count < len(waiters) and waiters[count].end <= end:

@@ -1,7 +1,7 @@
-"""The last moments of a leader that moves to another worker.
+"""How a leader finishes its requests before it moves to another worker.
 
 The gateways hold new batches for the next leader, and this leader answers those that it has. So no batch has an unknown
-fate when the leader ends, and even a producer without idempotence gets no error.
+outcome when the leader ends, and even a producer without idempotence gets no error.
 """
 
 from __future__ import annotations

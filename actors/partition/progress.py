@@ -2,6 +2,7 @@
 
 - A fetch at offset X with last epoch E counts as "I have everything below X" only if the leader's log has epoch E up to
   X at least. Otherwise the follower is only told where the two logs diverge (KIP-101, KIP-279, KIP-320).
+- A fetch at the log's end is *parked*: it waits here for new records.
 - Written batches may be sent at once, also during their sync: this epoch belongs to this start alone.
 - Only a follower's durable end counts. Each start of a follower is a new incarnation, whose end is unknown before its
   first fetch. A follower that comes back with less than its directory had acknowledged in this epoch has lost its
@@ -43,10 +44,10 @@ from .effects import Drop, Effect, GiveUp, ProposeIsr, SendLog, Tell
 from .followers import NEVER, Follower
 from .isr import Isr
 
-# How often clients' timeouts and followers' lags are looked at while there are any.
+# How often clients' timeouts and followers' lags are checked while there are any.
 CHECK_S: Final = 0.1
 # A tick this late means that the leader itself was held up. That time does not count as the followers' lag.
-SLEPT_S = 0.5
+STALL_S = 0.5
 # How soon a parked follower hears of a watermark that moved without a reason to answer its fetch.
 WATERMARK_S: Final = 0.05
 # How long a follower in the ISR may be without a lane while no record waits for it.
@@ -55,16 +56,24 @@ ABSENT_S = 30.0
 
 @final
 class Offsets:
-    """The offsets of a leader's log. ``Machine`` moves them, and ``Progress`` only reads them."""
+    """The offsets of a leader's log. ``Machine`` moves them, and ``Progress`` only reads them.
+
+    Invariants: ``log_start <= high_watermark <= end`` and ``epoch_start <= end``.
+    """
 
     def __init__(self, epoch_start: int, log_start: int, high_watermark: int, end: int) -> None:
+        # The log's end when this leader epoch began. A new leader's high watermark may still be below it.
         self.epoch_start = epoch_start
+        # The first offset that is not deleted. Retention and DeleteRecords stop at the high watermark.
         self.log_start = log_start
+        # The records below this offset are committed, and consumers may read them. It never falls.
         self.high_watermark = high_watermark
+        # The offset of the next record. It never falls: a leader does not truncate.
         self.end = end
-        # See ``Advanced``.
+        # The first offset on the local disk, if older records are only in tiered storage.
+        # Invariant: local_start == -1 or log_start < local_start <= end.
         self.local_start: int = -1
-        # How far a tiered log is uploaded. Followers read the manifest only when this has moved.
+        # How far a tiered log is uploaded; -1 if unknown. Followers read the manifest only when this has moved.
         self.remote_end: int = -1
 
 
@@ -77,6 +86,7 @@ class Progress:
         self._offsets = offsets
         self.node: int = slice.leader
         self.epoch: int = slice.leader_epoch
+        # The first offset of each leader epoch in the log. Each fetch is compared with it.
         self.epochs = epochs
         self.slice: Slice = slice
         self.lag_time_max_s = lag_time_max_s
@@ -84,8 +94,10 @@ class Progress:
         self.resigned: bool = False
         self.followers: dict[int, Follower] = {}
         self.isr: Isr = Isr(frozenset(slice.isr), slice.partition_epoch)
+        # The broker epoch of each member of the pending ISR proposal.
         self._proposed_epochs: dict[int, int] = {}
-        # The gap before this leader epoch, once all in-sync replicas have it; and whether the controller knows it.
+        # The epoch of the last inherited record and this leader epoch, if other epochs lie between them. It is set once
+        # the ISR has all inherited records. ``_gap_known``: the controller has it. See ``may_commit_inherited``.
         self._gap: tuple[int, int] | None = None
         self._proposed_gap: tuple[int, int] | None = None
         self._gap_known = False
@@ -95,24 +107,24 @@ class Progress:
         # When the machine's ``tick`` is due; None: nothing is awaited.
         self.deadline: float | None = None
         self._watermark_at: float | None = None
-        self._assign(now)
+        self._add_followers(now)
 
     # Fetches --------------------------------------------------------------------------------------------------------
 
     def fetched(self, effects: list[Effect], lane: Hashable, fetch: FetchLog, now: float) -> Follower | None:
         """See ``Machine.fetched``. Returns the follower if its log agrees with the leader's: ``serve`` must follow."""
-        code = self._fetch_objection(fetch)
+        code = self._fetch_error_code(fetch)
         if code:
-            effects.append(Tell(lane, self._nothing(code=code)))
+            effects.append(Tell(lane, self._answer_header(code=code)))
             return None
         follower = self.followers[fetch.node]
         if follower.lane != lane:
-            if follower.older(fetch):
+            if follower.is_stale_fetch(fetch):
                 effects.append(Drop(lane, "a later start of this replica has fetched already"))
                 return None
             if follower.lane is not None:
                 effects.append(Drop(follower.lane, "this replica fetches on another lane now"))
-            if follower.incarnation < 0 and self._is_expected(follower, now):
+            if follower.incarnation < 0 and self._may_still_connect(follower, now):
                 follower.caught_up_at = now
             follower.begin(lane, fetch, self._offsets.end, now)
         follower.parked = None
@@ -123,7 +135,7 @@ class Progress:
                 follower.lost = True
                 follower.end = -1
                 self._park(follower, fetch, now)
-                self.review(effects, now)
+                self.review_isr(effects, now)
                 return None
             follower.acknowledged = follower.end = -1
         agrees = self._take_fetch(effects, follower, fetch, now)
@@ -135,27 +147,35 @@ class Progress:
         """Count the fetch of a follower that has lost nothing. Returns False if the fetch is refused instead."""
         lane, follower.directory_id = follower.lane, fetch.directory_id
         if fetch.offset < self._offsets.log_start:
-            effects.append(Tell(lane, self._nothing(code=OffsetOutOfRangeError.code)))
+            effects.append(Tell(lane, self._answer_header(code=OffsetOutOfRangeError.code)))
             return False
         if fetch.last_epoch >= 0:
             epoch, end = self._epoch_end(fetch.last_epoch)
             if epoch < fetch.last_epoch or end < fetch.offset or self._cannot_compare(fetch):
                 follower.offset = -1
-                effects.append(self._cut(lane, fetch, end, self._nothing(diverging_epoch=epoch, diverging_end=end)))
+                effects.append(
+                    self._request_truncation(
+                        lane, fetch, end, self._answer_header(diverging_epoch=epoch, diverging_end=end)
+                    )
+                )
                 return False
         if fetch.offset > self._offsets.end:
-            effects.append(self._cut(lane, fetch, self._offsets.end, self._nothing(code=OffsetOutOfRangeError.code)))
+            effects.append(
+                self._request_truncation(
+                    lane, fetch, self._offsets.end, self._answer_header(code=OffsetOutOfRangeError.code)
+                )
+            )
             return False
         if fetch.offset < self._offsets.local_start:
             # This comes after the comparison, so that a follower keeps diverging committed records (F4).
-            moved = self._nothing(code=OffsetMovedToTieredStorageError.code)
+            moved = self._answer_header(code=OffsetMovedToTieredStorageError.code)
             effects.append(Tell(lane, replace(moved, local_start=self._offsets.local_start)))
             return False
         follower.offset = fetch.offset
         follower.high_watermark, follower.log_start = fetch.high_watermark, fetch.log_start
         follower.progress(min(fetch.durable_end, fetch.offset), self._offsets.end, now)
         if follower.node not in self.isr.maximal:
-            self.review(effects, now)
+            self.review_isr(effects, now)
         return True
 
     def serve(self, effects: list[Effect], follower: Follower, fetch: FetchLog, now: float) -> None:
@@ -164,13 +184,13 @@ class Progress:
             self._send(effects, follower, fetch)
         else:
             self._park(follower, fetch, now)
-            if self._has_news(follower):
+            if self._has_stale_offsets(follower):
                 self.watermark_moved(now)
 
-    def _cut(self, lane: Hashable, fetch: FetchLog, end: int, answer: LogFetched) -> Effect:
-        """Have the follower cut its log at ``end``, unless it would lose committed records and can lead instead (D9).
+    def _request_truncation(self, lane: Hashable, fetch: FetchLog, end: int, answer: LogFetched) -> Effect:
+        """Have the follower truncate to ``end``, unless it would lose committed records and can lead instead (D9).
 
-        An unclean election leaves no other replica in ISR or ELR, so its followers do cut.
+        An unclean election leaves no other replica in ISR or ELR, so its followers do truncate.
         """
         can_lead = fetch.node in self.isr.committed or fetch.node in self.slice.elr
         if can_lead and fetch.high_watermark > max(end, self._offsets.high_watermark):
@@ -178,7 +198,7 @@ class Progress:
             return GiveUp(f"{lost} are lost here; node {fetch.node} has them, so this replica is copied anew")
         return Tell(lane, answer)
 
-    def _fetch_objection(self, fetch: FetchLog) -> int:
+    def _fetch_error_code(self, fetch: FetchLog) -> int:
         if self.resigned:
             return NotLeaderOrFollowerError.code
         if fetch.epoch != self.epoch:
@@ -205,7 +225,7 @@ class Progress:
         # The asked epoch is above all epochs of this log, so the whole log belongs to lower epochs.
         return (epoch, end) if epoch >= 0 else (max(self.epochs.latest, 0), self._offsets.end)
 
-    def _nothing(self, *, code: int = 0, diverging_epoch: int = -1, diverging_end: int = -1) -> LogFetched:
+    def _answer_header(self, *, code: int = 0, diverging_epoch: int = -1, diverging_end: int = -1) -> LogFetched:
         return LogFetched(
             epoch=self.epoch,
             log_start=self._offsets.log_start,
@@ -221,7 +241,7 @@ class Progress:
         follower.parked = None
         follower.high_watermark, follower.log_start = self._offsets.high_watermark, self._offsets.log_start
         follower.remote_end = self._offsets.remote_end
-        effects.append(SendLog(follower.lane, fetch.offset, fetch.max_bytes, self._nothing()))
+        effects.append(SendLog(follower.lane, fetch.offset, fetch.max_bytes, self._answer_header()))
 
     def _park(self, follower: Follower, fetch: FetchLog, now: float) -> None:
         follower.parked = fetch
@@ -250,13 +270,13 @@ class Progress:
             follower.progress(end, self._offsets.end, now)
         may_join = risen and follower.node not in self.isr.maximal
         if may_join or (news and not risen):
-            self.review(effects, now)
+            self.review_isr(effects, now)
         return risen
 
     def grown(self, effects: list[Effect], before: int, now: float) -> None:
         """The log has grown: answer the parked fetches."""
         for follower in self.followers.values():
-            if follower.incarnation < 0 and self._is_expected(follower, now, before):
+            if follower.incarnation < 0 and self._may_still_connect(follower, now, before):
                 # The follower has not fetched in this epoch yet, and was not missed until now.
                 follower.caught_up_at = now
             follower.grown(before, self._offsets.end, now)
@@ -276,7 +296,7 @@ class Progress:
                 lowest = follower.end
         return lowest
 
-    def may_inherit(self, effects: list[Effect], lowest: int, now: float) -> bool:
+    def may_commit_inherited(self, effects: list[Effect], lowest: int, now: float) -> bool:
         """Whether records of earlier epochs may be committed without a record of this epoch (L16).
 
         A leader in between may have written other records at their offsets. A disk that is rolled back to those would
@@ -288,7 +308,7 @@ class Progress:
             return True
         if lowest == self._offsets.epoch_start and self._gap is None:
             self._gap = (self.epochs.epoch_at(lowest - 1), self.epoch)
-            self.review(effects, now)
+            self.review_isr(effects, now)
         return False
 
     def lane_closed(self, lane: Hashable, now: float) -> None:
@@ -296,7 +316,7 @@ class Progress:
         for follower in self.followers.values():
             if follower.lane == lane:
                 follower.closed(self._offsets.end, now)
-        self.look_again(now)
+        self.schedule_tick(now)
 
     # The ISR --------------------------------------------------------------------------------------------------------
 
@@ -309,26 +329,26 @@ class Progress:
             gone = self.followers.pop(node)
             if gone.lane is not None:
                 effects.append(Drop(gone.lane, "not a replica of this partition any more"))
-        self._assign(now)
+        self._add_followers(now)
 
     def take_answer(self, number: int, result: PartitionAltered | int, now: float) -> None:
         """Take the controller's answer to a proposal, in this leader epoch."""
         if isinstance(result, PartitionAltered) and number == self.isr.number and self._proposed_gap is not None:
             self._gap_known = True
         self.isr.answered(number, result, now)
-        self._count_min()
+        self._update_min_isr()
 
     def set_min_insync(self, min_insync: int) -> None:
         """The topic's ``min.insync.replicas`` has changed."""
         self._min_insync = min_insync
-        self._count_min()
+        self._update_min_isr()
 
-    def _count_min(self) -> None:
+    def _update_min_isr(self) -> None:
         self.min_isr = min(max(self._min_insync, self.isr.min_insync), len(self.slice.replicas))
 
-    def _assign(self, now: float) -> None:
+    def _add_followers(self, now: float) -> None:
         slice = self.slice
-        self._count_min()
+        self._update_min_isr()
         for node in slice.replicas:
             if node != self.node and node not in self.followers:
                 member = node in self.isr.committed
@@ -337,8 +357,8 @@ class Progress:
                 )
 
     def isr_changed(self, effects: list[Effect], follower: Follower, now: float) -> FetchLog | None:
-        """Tell this follower's record of the ISR. Returns a fetch that counts only now: ``serve`` must follow."""
-        follower.seen(follower.node in self.isr.committed, self.isr.partition_epoch)
+        """Update this follower's ISR membership. Returns a fetch that counts only now: ``serve`` must follow."""
+        follower.note_membership(follower.node in self.isr.committed, self.isr.partition_epoch)
         if not follower.lost or follower.node in self.isr.maximal:
             return None
         # The follower is out of the ISR, so it may go on from the records that it still has.
@@ -348,7 +368,7 @@ class Progress:
         fetch, follower.parked = follower.parked, None
         return fetch if fetch is not None and self._take_fetch(effects, follower, fetch, now) else None
 
-    def review(self, effects: list[Effect], now: float) -> None:
+    def review_isr(self, effects: list[Effect], now: float) -> None:
         """Propose the ISR as it should be, if that differs from the committed ISR and no proposal is pending."""
         isr = self.isr
         if isr.must_repeat(now):
@@ -362,13 +382,17 @@ class Progress:
                         wanted.add(node)
                 elif follower.end >= needed and self._keeps_up(follower, now):
                     wanted.add(node)
-            if wanted != isr.committed or self._must_report() or (self._gap is not None and not self._gap_known):
+            if (
+                wanted != isr.committed
+                or self._must_report_recovery()
+                or (self._gap is not None and not self._gap_known)
+            ):
                 self._proposed_gap = self._gap
                 self._propose(effects, frozenset(wanted), {node: self._broker_epoch(node) for node in wanted})
         if isr.next_at is not None and isr.next_at > now:
             self.wake_by(isr.next_at)
 
-    def _must_report(self) -> bool:
+    def _must_report_recovery(self) -> bool:
         """Whether we were elected uncleanly, and the controller does not know yet that we have recovered (KIP-704)."""
         return self.slice.recovering and self.slice.partition_epoch >= self.isr.partition_epoch
 
@@ -406,10 +430,10 @@ class Progress:
         if 0 <= follower.broker_epoch < peer.broker_epoch:
             # The follower's node has registered again, so the known end comes from a Replica that is gone.
             return True
-        lags = follower.lag_s(self._offsets.end, now) > follower.allowed_s(self.lag_time_max_s, now)
-        return lags and not self._is_expected(follower, now)
+        lags = follower.lag_s(self._offsets.end, now) > follower.allowed_lag_s(self.lag_time_max_s, now)
+        return lags and not self._may_still_connect(follower, now)
 
-    def _is_expected(self, follower: Follower, now: float, end: int | None = None) -> bool:
+    def _may_still_connect(self, follower: Follower, now: float, end: int | None = None) -> bool:
         """Whether this member of the ISR has no lane, but still time to dial: its node may start thousands of replicas.
 
         That holds only while all records up to ``end``, by default the log's end, are committed.
@@ -431,12 +455,12 @@ class Progress:
         return peer.broker_epoch == follower.broker_epoch and lag_s <= self.lag_time_max_s
 
     def resign(self, effects: list[Effect]) -> None:
-        """Another leader epoch has begun: send the followers away."""
+        """Another leader epoch has begun: disconnect the followers."""
         self.resigned = True
         self.deadline = None
         for follower in self.followers.values():
             if follower.lane is not None:
-                effects.append(Tell(follower.lane, self._nothing(code=NotLeaderOrFollowerError.code)))
+                effects.append(Tell(follower.lane, self._answer_header(code=NotLeaderOrFollowerError.code)))
                 effects.append(Drop(follower.lane, f"the leader of epoch {self.epoch} has resigned"))
         self.followers.clear()
 
@@ -447,10 +471,10 @@ class Progress:
         if self.deadline is None or at < self.deadline:
             self.deadline = at
 
-    def woken(self, now: float) -> None:
+    def begin_tick(self, now: float) -> None:
         """A tick begins. Time in which the leader or its host was stopped does not count as the followers' lag."""
         late_s, self.deadline = 0.0 if self.deadline is None else now - self.deadline, None
-        if late_s > SLEPT_S:
+        if late_s > STALL_S:
             for follower in self.followers.values():
                 follower.caught_up_at = min(now, follower.caught_up_at + late_s)
                 follower.mark_at = min(now, follower.mark_at + late_s)
@@ -461,7 +485,7 @@ class Progress:
             self._watermark_at = now + WATERMARK_S
             self.wake_by(self._watermark_at)
 
-    def tend(self, effects: list[Effect], now: float) -> None:
+    def answer_parked(self, effects: list[Effect], now: float) -> None:
         """Answer fetches that were parked long enough, tell of the watermark, and plan the next tick."""
         news = self._watermark_at is not None and self._watermark_at <= now
         if news:
@@ -479,33 +503,33 @@ class Progress:
                 # The log of a follower that has lost records was not compared with the leader's log, so that follower
                 # must not take the watermark.
                 code = ReplicaNotAvailableError.code if follower.lost else 0
-                effects.append(Tell(follower.lane, self._nothing(code=code)))
+                effects.append(Tell(follower.lane, self._answer_header(code=code)))
             elif news and not follower.lost:
                 self._tell_watermark(effects, follower)
-        self.look_again(now)
+        self.schedule_tick(now)
 
-    def _has_news(self, follower: Follower) -> bool:
+    def _has_stale_offsets(self, follower: Follower) -> bool:
         offsets = self._offsets
         is_behind = follower.high_watermark < offsets.high_watermark or follower.log_start < offsets.log_start
         return is_behind or follower.remote_end < offsets.remote_end
 
     def _tell_watermark(self, effects: list[Effect], follower: Follower) -> None:
         watermark, start, remote_end = self._offsets.high_watermark, self._offsets.log_start, self._offsets.remote_end
-        if self._has_news(follower):
+        if self._has_stale_offsets(follower):
             follower.high_watermark, follower.log_start, follower.remote_end = watermark, start, remote_end
             news = Watermark(epoch=self.epoch, high_watermark=watermark, log_start=start, remote_end=remote_end)
             effects.append(Tell(follower.lane, news))
 
-    def look_again(self, now: float) -> None:
+    def schedule_tick(self, now: float) -> None:
         """Plan the next tick."""
         if self._watermark_at is not None:
             self.wake_by(self._watermark_at)
         for follower in self.followers.values():
             if follower.parked is not None and follower.parked_until is not None:
                 self.wake_by(follower.parked_until)
-            if self._is_expected(follower, now):
+            if self._may_still_connect(follower, now):
                 self.wake_by(follower.caught_up_at + ABSENT_S)
-            elif not follower.current(self._offsets.end) and (
+            elif not follower.is_current(self._offsets.end) and (
                 follower.node in self.isr.maximal or self._keeps_up(follower, now)
             ):
                 self.wake_by(now + CHECK_S)

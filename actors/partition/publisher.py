@@ -1,5 +1,6 @@
 """How a leader tells its host's gateways what is committed: by file, by message and by the bell.
 
+The *bell* is a file that the host's leaders share. A leader *rings* it to make gateways read the state file again.
 See docs/design/reads.md#watches-and-the-bell.
 """
 
@@ -32,28 +33,28 @@ class Publisher:
         self._salt = salt_of(hello.topic_id or "", hello.partition or 0)
         self._unwritten = False
         # The lanes of all who may pass the leader's answers on to clients: all but followers.
-        self._askers: dict[Lane, None] = {}
+        self._client_lanes: dict[Lane, None] = {}
         # The lanes with a standing watch, and how many notices each still gets.
         self._watchers: dict[Lane, int] = {}
         self._one_gateway = system.config.node.gateways <= 1
         # Whether the state file is marked as outdated. ``catch_up`` must then follow each change of the lanes.
         self.deferred: bool = False
         # Whether a watch has ended since the last ring for a state. Its gateway may not know that yet.
-        self._left = False
+        self._watch_ended = False
 
     @property
     def gateways(self) -> list[Lane]:
         """The lanes of this host's gateways."""
         return [
             asker
-            for asker in self._askers
+            for asker in self._client_lanes
             if asker.peer and (asker.peer.kind, asker.peer.node) == ("gateway", self._node)
         ]
 
     @property
     def unheard(self) -> bool:
         """Whether ``publish`` of a busy leader would do nothing."""
-        return self.deferred and not self._watchers and not self._left
+        return self.deferred and not self._watchers and not self._watch_ended
 
     def begin(self, state: Advanced) -> None:
         """Publish the first state. A gateway may still believe that it watches the old leader."""
@@ -63,15 +64,15 @@ class Publisher:
     def met(self, lane: Lane) -> None:
         """A lane has opened. Its answers may overtake a notice that is on its way."""
         if lane.peer is None or lane.peer.kind != "replica":
-            self._askers[lane] = None
-            if self._watchers or self._left:
+            self._client_lanes[lane] = None
+            if self._watchers or self._watch_ended:
                 self._ring_once()
 
     def parted(self, lane: Lane) -> None:
         """A lane has closed, which its gateway may not know yet."""
-        self._askers.pop(lane, None)
+        self._client_lanes.pop(lane, None)
         if self._watchers.pop(lane, None) is not None:
-            self._left = True
+            self._watch_ended = True
 
     def watch(self, lane: Lane) -> None:
         """Tell this gateway each new state."""
@@ -83,7 +84,7 @@ class Publisher:
         ``busy``: further states will follow soon, and then ``catch_up``.
         """
         # If one lane carries all answers and all notices, no answer can overtake a notice.
-        one_lane = self._one_gateway and len(self._askers) == 1
+        one_lane = self._one_gateway and len(self._client_lanes) == 1
         was_deferred = self.deferred
         if not (busy and was_deferred):
             to_all |= not self._write(state, busy and one_lane and bool(self.gateways))
@@ -94,26 +95,26 @@ class Publisher:
                 lane.tell(state)
             else:
                 watchers.pop(lane, None)
-                self._left = True
+                self._watch_ended = True
                 lane.tell(WatchEnded())
-        if self._left or (was_deferred and not self.deferred):
+        if self._watch_ended or (was_deferred and not self.deferred):
             # One ring is enough: a gateway goes on reading the file as long as that is ahead of its notices. A deferred
             # file is not, so the end of a watch may have gone unnoticed.
-            self._left = False
+            self._watch_ended = False
             self._ring_once()
         elif watchers and not one_lane and not self._bell.ring(stamp_of(self._salt, state)):
             self._ring_once()
         if to_all:
-            self._tell_the_others(state)
+            self._tell_non_watchers(state)
 
     def catch_up(self, state: Advanced) -> None:
-        """Write the deferred file. The state is no new one, so no watch ends, and ``_left`` waits for the next."""
+        """Write the deferred file. The state is not new, so no watch ends, and ``_watch_ended`` stays as it is."""
         written = self._write(state, False)
         self._ring_once()
         if not written:
-            self._tell_the_others(state)
+            self._tell_non_watchers(state)
 
-    def _tell_the_others(self, state: Advanced) -> None:
+    def _tell_non_watchers(self, state: Advanced) -> None:
         for lane in self.gateways:
             if lane not in self._watchers:
                 lane.tell(state)

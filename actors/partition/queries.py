@@ -77,7 +77,7 @@ class Queries(Component):
         if message.timestamp >= 0 or message.timestamp == NEWEST:
             self._slow_line(message.epoch).add(self._search(lane, request, message))
             return None
-        self._check(message.epoch)
+        self._check_epoch(message.epoch)
         if message.probe and (obstacle := self._obstacle()):
             raise errors.KafkaStorageError(obstacle)
         if message.timestamp == RECORDS_END:
@@ -88,7 +88,7 @@ class Queries(Component):
 
     @handles(FindEpochEnd)
     def _find_epoch_end(self, lane: Lane, request: int, message: FindEpochEnd) -> EpochEndFound:
-        self._check(message.epoch)
+        self._check_epoch(message.epoch)
         epoch, end = self._log.epoch_end(message.asked_epoch)
         return EpochEndFound(leader_epoch=epoch, end_offset=end)
 
@@ -97,7 +97,7 @@ class Queries(Component):
         line = self._slow_line(message.epoch)
         line.add(self._trim(lane, request, message.epoch, self._machine.trim_target(message.offset)))
 
-    def _check(self, epoch: int) -> None:
+    def _check_epoch(self, epoch: int) -> None:
         if (error := self._machine.check_epoch(epoch)) is not None:
             raise error
 
@@ -129,7 +129,7 @@ class Queries(Component):
 
     def _slow_line(self, epoch: int) -> Line:
         """The line for searches and trims, if it has room. One request may ask every leader of the process for one."""
-        self._check(epoch)
+        self._check_epoch(epoch)
         if self._slow.jobs + self._remote_searches >= SLOW_JOBS_MAX:
             raise errors.RequestTimedOutError(
                 f"{SLOW_JOBS_MAX} searches and trims wait at this partition; ask again later"
@@ -159,7 +159,7 @@ class Queries(Component):
         whole = self._machine.offsets.high_watermark >= self._machine.offsets.epoch_start
         try:
             found = yield from search(self._log, message.timestamp)
-            self._check(message.epoch)
+            self._check_epoch(message.epoch)
         except (errors.KafkaError, errors.StorageError) as error:
             self._fail((lane, request), error)
             return
@@ -171,7 +171,7 @@ class Queries(Component):
             self._searched(lane, request, message, whole, local)
 
     def _search_remote(
-        self, wish: FindOffset, local: OffsetFound, done: Callable[[OffsetFound | errors.KafkaError], None]
+        self, query: FindOffset, local: OffsetFound, done: Callable[[OffsetFound | errors.KafkaError], None]
     ) -> None:
         """Give ``done`` the result for both tiers.
 
@@ -189,14 +189,14 @@ class Queries(Component):
             else:
                 done(unanswered(reply))
 
-        newest = wish.timestamp == NEWEST
+        newest = query.timestamp == NEWEST
         question = SearchRemote(
             topic_id=self._key[0],
             partition=self._key[1],
-            epoch=wish.epoch,
+            epoch=query.epoch,
             start=self._log.start_offset,
             end=self._log.local_start,
-            timestamp=max(local.timestamp, 0) if newest else wish.timestamp,
+            timestamp=max(local.timestamp, 0) if newest else query.timestamp,
             newest=newest,
         )
         self._remote_searches += 1

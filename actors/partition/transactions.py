@@ -1,7 +1,7 @@
 """Which batches may open a transaction in a partition, and which markers may end one. Pure.
 
 A batch that opens a transaction after its marker would stay open for ever, or join the producer's next transaction. So
-the coordinator must confirm the transaction first, and no marker may come between that question and the append
+the coordinator must confirm the transaction first, and no marker may come between that request and the append
 (KIP-890). ``logeion.log.transactions.producers`` has the rules for epochs and sequences.
 """
 
@@ -61,7 +61,7 @@ class Transactions:
                 del self._first[next(iter(self._first))]
 
     def would_open(self, header: BatchHeader) -> bool:
-        """Whether this transactional batch needs the coordinator's word. A duplicate or a fenced batch does not."""
+        """Whether this transactional batch needs verification. A duplicate or a fenced batch does not."""
         known = self._producers.get(header.producer_id)
         if known is None or known.epoch != header.producer_epoch:
             return known is None or known.epoch < header.producer_epoch

@@ -52,7 +52,7 @@ class Verification:
 
     def take_marker(self, mail: Mail, producer_id: int) -> None:
         """Post a marker. It does not wait for the producer's batches: their verification may wait for the marker."""
-        self._settle(producer_id)
+        self._write_pending_changes(producer_id)
         self._post(producer_id, [mail])
 
     def take_batch(self, mail: Mail) -> None:
@@ -62,7 +62,7 @@ class Verification:
         except CorruptMessageError as error:
             self._mailbox.refuse(mail, error)
             return
-        self._settle(header.producer_id)
+        self._write_pending_changes(header.producer_id)
         self._rules.note_batch(header)
         waiting = self._waiting.get((header.producer_id, header.producer_epoch))
         if mail.writer:
@@ -83,7 +83,7 @@ class Verification:
             for mail in self._waiting.popitem()[1]:
                 cast(Batch, mail.batch).frame.release()
 
-    def _settle(self, producer_id: int) -> None:
+    def _write_pending_changes(self, producer_id: int) -> None:
         """Let the log know of each change of this producer's transaction: the rules read the log's state."""
         if producer_id in self._changing:
             self._mailbox.drain()
@@ -91,7 +91,7 @@ class Verification:
     def _post(self, producer_id: int, batches: list[Mail]) -> None:
         for mail in batches:
             if producer_id not in self._log.producers:
-                self._settle(producer_id)
+                self._write_pending_changes(producer_id)
             self._changing.add(producer_id)
             self._mailbox.post(mail)
 
@@ -111,7 +111,7 @@ class Verification:
         waiting = self._waiting.pop((header.producer_id, header.producer_epoch), None)
         if waiting is None:
             return
-        self._settle(header.producer_id)
+        self._write_pending_changes(header.producer_id)
         if self._rules.ended_since(header, asked_at):
             # The answer may be about the transaction that has just ended.
             self._ask(header, waiting)

@@ -73,10 +73,10 @@ class Writer:
         if not isinstance(batch, Batch):
             return
         if effect.message.code == errors.NotEnoughReplicasError.code:
-            self._remember(effect.mail)
+            self._remember_refusal(effect.mail)
         batch.frame.release()
 
-    def _remember(self, mail: Mail) -> None:
+    def _remember_refusal(self, mail: Mail) -> None:
         """Let no later batch of its producer pass this refused one."""
         if not isinstance(mail.batch, Batch) or mail.writer:
             return
@@ -183,7 +183,7 @@ class Writer:
                     if isinstance(info, errors.StorageError) and (log.failed is not None or not is_full(info)):
                         broken = info
                     elif isinstance(info, errors.StorageError):
-                        self._remember(item)
+                        self._remember_refusal(item)
                         self._on_full()
                     result = as_kafka(info)
             settled.append(result)

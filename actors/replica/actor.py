@@ -1,4 +1,21 @@
-"""Replica: the actor that keeps a copy of a topic-partition and follows its leader, across leader epochs."""
+"""Replica: the actor that keeps a copy of a topic-partition and follows its leader, across leader epochs.
+
+Receives:
+
+- from the leader: ``LogFetched`` (batches, or the point where the two logs diverge), ``Watermark``, ``FetchStands``;
+- from Node: ``Slice`` (the partition's leader, replicas and ISR), ``Configure``;
+- from this host's actors (-> the reply): ``Watch`` -> ``Advanced`` or ``Refused``; ``DescribeLog`` -> ``LogDescribed``.
+
+Sends:
+
+- to the leader: ``FetchLog``, ``Persisted`` (the durable end);
+- to the leader's Node: ``FindLeaders``;
+- to Node: ``LogReport`` (the log's end or a loss of records, for the controller);
+- to Tiering: the messages of ``storage.upkeep``.
+
+Messages travel on *lanes*, the connections between actors. This file starts the follower. ``follower`` handles the
+messages and does the I/O. ``machine`` decides, and explains how a follower truncates.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +43,7 @@ class ReplicaShell(LogShell[FollowerService]):
         self.finder = finder
 
     async def start(self) -> None:
-        """Recover, follow."""
+        """Recover the log, and follow the leader."""
         spec = self.spec
         name = f"{spec.topic_id}-{spec.partition}"
         mine = identity.load(Path(spec.data_dir), spec.node, "", self.system.files)

@@ -26,7 +26,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # How long a follower waits for its leader before the dial fails, and how long the other Node has for an answer.
 WAIT_S, ANSWER_S = 10.0, 5.0
-# The pause before a question is repeated. It begins to grow when ``EAGER`` questions have followed the last dial.
+# The pause before a request is repeated. It begins to grow when ``EAGER`` requests have followed the last dial.
 PAUSE_MIN_S, PAUSE_MAX_S, GROWTH, EAGER = 0.005, 0.25, 1.1, 10
 # A further pause for each leader that was not found. It keeps the other Node free to start these leaders.
 PAUSE_EACH_S = 0.0002
@@ -76,7 +76,7 @@ class _Host(Component):
         self._address = (host, port)
         # The leader that each follower waits for, and until when.
         self._waiting: dict[asyncio.Future[Multiplexer | None], tuple[WantedLeader, float]] = {}
-        self._questions = 0
+        self._requests = 0
         self._news = asyncio.Event()
         self._node: Lane | None = None
         self._searching: asyncio.Task[None] | None = None
@@ -87,7 +87,7 @@ class _Host(Component):
     async def find(self, leader: WantedLeader, loop: asyncio.AbstractEventLoop) -> Multiplexer | None:
         """The connection to the leader's worker; None if the host's Node cannot tell. Raises ``LaneTimeout``."""
         found: asyncio.Future[Multiplexer | None] = loop.create_future()
-        self._questions = 0
+        self._requests = 0
         self._waiting[found] = (leader, loop.time() + WAIT_S)
         self._news.set()
         if self._searching is None or self._searching.done():
@@ -100,7 +100,7 @@ class _Host(Component):
     async def _search(self) -> None:
         while self._waiting:
             self._news.clear()
-            self._questions += 1
+            self._requests += 1
             asked = dict(self._waiting)
             pids = await self._ask([leader for leader, _ in asked.values()])
             now, missing = self.loop.time(), 0
@@ -118,7 +118,7 @@ class _Host(Component):
                 del self._waiting[found]
             await asyncio.sleep(min(PAUSE_MAX_S, missing * PAUSE_EACH_S))
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(pause_s(max(1, self._questions - EAGER), PAUSE_MIN_S, PAUSE_MAX_S, GROWTH)):
+                async with asyncio.timeout(pause_s(max(1, self._requests - EAGER), PAUSE_MIN_S, PAUSE_MAX_S, GROWTH)):
                     await self._news.wait()
 
     async def _ask(self, leaders: list[WantedLeader]) -> list[int] | None:

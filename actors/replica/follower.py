@@ -83,7 +83,7 @@ class DialLeader(Protocol):
 
 
 class FollowerService:
-    """Follows the partition's leader, and answers requests for the log's figures.
+    """Follows the partition's leader, and answers requests for the log's metrics.
 
     ``fatal`` is told the ``StorageError`` after which this replica must end. ``syncs`` is what the logs of one process
     share. The log of an ``internal`` topic may use more of a full disk.
@@ -120,9 +120,9 @@ class FollowerService:
         # None until a consumer reads from this follower.
         self._readers: Readers | None = None
         self._alarm: Alarm = Alarm(loop, self._tick)
-        self._room_alarm: Alarm = Alarm(loop, self._look_for_room)
+        self._room_alarm: Alarm = Alarm(loop, self._check_disk_space)
         self._internal = internal
-        self._closed = self._held_up = False
+        self._closed = self._disk_full = False
         self._payload: bytes | memoryview = b""
         self._appends = self._bytes = 0
         # The leader's log start, while the trim to it waits; else -1.
@@ -208,9 +208,9 @@ class FollowerService:
     # From others of this host ---------------------------------------------------------------------------------------
 
     def _on_lane(self, lane: Lane) -> None:
-        lane.on_message = self._asked
+        lane.on_message = self._on_request
 
-    def _asked(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
+    def _on_request(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
         match message:
             case DescribeLog():
                 lane.reply(request, self._described())
@@ -325,9 +325,11 @@ class FollowerService:
             case Trim(offset=offset):
                 self._trim(offset)
             case Truncate(offset=offset, below_watermark=below_watermark):
-                self._answer_in_job(partial(self._cut, offset, below_watermark), self._was_cut)
+                self._answer_in_job(partial(self._truncate, offset, below_watermark), self._finish_truncation)
             case Reset(offset=offset):
-                self._answer_in_job(partial(self._reset, offset, offset < self.machine.acknowledged_end), self._was_cut)
+                self._answer_in_job(
+                    partial(self._reset, offset, offset < self.machine.acknowledged_end), self._finish_truncation
+                )
             case Skip():
                 self._skip(effect)
             case Dial(dial=dial):
@@ -349,7 +351,7 @@ class FollowerService:
         if self._lane is not None:
             self._lane.tell(message)
 
-    def _look_for_room(self) -> None:
+    def _check_disk_space(self) -> None:
         self.upkeep.make_room()
         if self.upkeep.room.measure().is_short:
             self._room_alarm.set(self._time() + ROOM_AGAIN_S)
@@ -358,9 +360,9 @@ class FollowerService:
             self._lane.close("the disk has room again")
 
     def _no_room(self, cause: str) -> None:
-        if not self._held_up:
+        if not self._disk_full:
             log.error("%s cannot append: %s", self.name, cause)
-        self._held_up = True
+        self._disk_full = True
         self._run(self.machine.append_failed(self._time()))
 
     def _append(self) -> None:
@@ -410,7 +412,7 @@ class FollowerService:
 
     def _appended(self, before: int, epoch: int, size: int) -> None:
         end = self.log.end_offset
-        self._held_up = False
+        self._disk_full = False
         if self.log.epoch != epoch:
             # A log that wakes compares its epoch with the one on disk, and the watermark may not move before it rests.
             self.log.state.write()
@@ -419,8 +421,8 @@ class FollowerService:
         self._run(self.machine.written(end, self._time(), short_sync=self.syncer.is_short))
         self.upkeep.written()
 
-    def _cut(self, offset: int, below_watermark: bool) -> None:
-        words = "%s cuts its log from %d to %d, where it parts from its leader's"
+    def _truncate(self, offset: int, below_watermark: bool) -> None:
+        words = "%s truncates its log from %d to %d, where it diverges from its leader's"
         log.info(words, self.name, self.log.end_offset, offset)
         if below_watermark:
             self._keep_committed(offset)
@@ -451,7 +453,7 @@ class FollowerService:
         if not isinstance(found, RemoteStateFound):
             self._cannot_skip(str(found))
             return
-        self._answer_in_job(partial(self._reset_to_remote, self.log.tier_id, found), self._was_cut)
+        self._answer_in_job(partial(self._reset_to_remote, self.log.tier_id, found), self._finish_truncation)
 
     def _reset_to_remote(self, tier_id: str, found: RemoteStateFound) -> None:
         if not tier_id or tier_id != self.log.tier_id:
@@ -479,7 +481,7 @@ class FollowerService:
         words = "%s loses committed records: its watermark was %d; see %s"
         log.error(words, self.name, self.log.high_watermark, self.log.set_aside(offset))
 
-    def _was_cut(self, result: Callable[[], object]) -> None:
+    def _finish_truncation(self, result: Callable[[], object]) -> None:
         try:
             result()
         except MalformedError as error:
@@ -495,7 +497,7 @@ class FollowerService:
         self.upkeep.unlink_tiers()
         self._link_tiers()
         of = self.log
-        self._run(self.machine.cut(of.end_offset, of.high_watermark, of.start_offset, self._time()))
+        self._run(self.machine.truncated(of.end_offset, of.high_watermark, of.start_offset, self._time()))
 
     def _trimmed(self, start: int) -> None:
         self.machine.trimmed(start)

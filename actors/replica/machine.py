@@ -3,15 +3,27 @@
 One fetch is outstanding, and says how far this log is. The leader answers with the following batches or with the point
 where the two logs diverge, or parks the fetch until there is news. The batches are appended as they came, and the next
 fetch leaves at once. The sync runs meanwhile; ``Persisted`` reports its end. If the sync is short, the fetch waits for
-it instead, and no ``Persisted`` is needed. The rules (F1 to F9 of docs/internals/replication.md):
+it instead, and no ``Persisted`` is needed.
 
-- Messages of another dial or another leader epoch are ignored (KAFKA-7786, KAFKA-13207).
-- On divergence the log is cut to where both logs agree as far as is known, which may take several rounds (KIP-279).
-  Nothing else of that answer counts, least of all its watermark (KAFKA-14704). The log is never cut to the watermark
-  (KIP-101).
+A follower may hold records of an old leader that the new leader lacks. It truncates them in these steps:
+
+1. Each fetch has the log's end and its last leader epoch.
+2. If the leader's log lacks that epoch, or has less of it, the leader sends no batches. It answers with its largest
+   epoch that is not above the follower's, and with that epoch's end (``partition.progress``).
+3. ``_truncate_diverged`` truncates to that end, or to the end of that epoch in this log, whichever is lower.
+4. ``truncated`` fetches again. The steps repeat until the logs agree (KIP-279).
+
+A truncation removes committed records only if the leader lacks them, as after an unclean election. The follower first
+reports that loss (``_report_loss_first``), and keeps the records in a separate directory.
+
+The rules (F1 to F9 of docs/internals/replication.md):
+
+- Messages of another *dial* (connection attempt) or another leader epoch are ignored (KAFKA-7786, KAFKA-13207).
+- The watermark in an answer that reports divergence is ignored (KAFKA-14704).
+- The log is never truncated to its own watermark, which may be behind the leader's (KIP-101).
 - A log whose end lies outside the leader's log begins anew at the leader's log start (KAFKA-9491).
 - A log that ends below the leader's local start begins anew at the remote end, with the state from the store.
-- The watermark is the leader's, capped by this log's end, and falls only by a cut.
+- The watermark is the leader's, capped by this log's end, and falls only by a truncation.
 - With flush=ack the first fetch waits until the whole log is synced: the leader compares that fetch's durable end with
   the end that the last start had acknowledged.
 """
@@ -90,7 +102,7 @@ class Append:
 
 @dataclass
 class Truncate:
-    """Cut the log off at ``offset``, and the epochs that begin there; then call ``cut``."""
+    """Remove the records from ``offset`` on, and the epochs that begin there; then call ``truncated``."""
 
     offset: int
     below_watermark: bool
@@ -98,7 +110,7 @@ class Truncate:
 
 @dataclass
 class Reset:
-    """Empty the log and begin anew at ``offset``; then call ``cut``."""
+    """Empty the log and begin anew at ``offset``; then call ``truncated``."""
 
     offset: int
 
@@ -107,7 +119,7 @@ class Reset:
 class Skip:
     """Ask the store for the state at its remote end, which must reach ``offset``.
 
-    If the dial ``is_current`` after that, begin anew at the remote end and call ``cut``, or call ``skip_failed``.
+    If the dial ``is_current`` after that, begin anew at the remote end and call ``truncated``, or call ``skip_failed``.
     """
 
     dial: int
@@ -160,6 +172,8 @@ class ReplicaMachine:
     """The follower. ``epochs`` is the log's own; ``end`` and the like are the log's at the start.
 
     ``durable``: an end counts once it is synced (flush=ack), else once it is written.
+
+    Invariants: ``log_start <= high_watermark <= end`` and ``synced_end <= end``.
     """
 
     def __init__(
@@ -181,11 +195,17 @@ class ReplicaMachine:
         self.node = node
         self.incarnation = incarnation
         self.directory_id = directory_id
+        # The partition's metadata. Its leader epoch never falls, and only answers of that epoch count.
         self.slice: Slice = slice
+        # The first offset of each leader epoch in the log. The leader compares the last epoch with its own log.
         self.epochs = epochs
+        # The offset of the next record, where the next fetch begins.
         self.end: int = end
+        # The records below this offset are synced to disk. It may be on either side of the high watermark.
         self.synced_end: int = synced_end
+        # The records below this offset are known to be committed.
         self.high_watermark: int = high_watermark
+        # The first offset that is not deleted. The leader's log start and this log's own retention raise it.
         self.log_start: int = log_start
         self.durable: bool = durable
         self.wait_ms = wait_ms
@@ -193,28 +213,30 @@ class ReplicaMachine:
         # The number of the newest dial; messages of older dials are ignored.
         self.dial: int = 0
         self.connected_now: bool = False
-        # The leader's watermark and log start as it last said in this dial.
+        # The leader's watermark and log start as last received in this dial, or -1. Both may be above ``end``.
         self._leader_watermark = self._leader_start = -1
         self._dialling = False
         self._fetching = self._syncing = False
         # False while the next fetch waits until the whole log is synced.
         self._ready = not durable or synced_end >= end
-        self._reported = -1
-        # The pause between dials, and until when the pause does not grow. ``_well``: the next failure resets both.
-        self._well = True
+        # The durable end that was last sent to the leader in this dial; -1 before the first fetch.
+        self._reported_end = -1
+        # The backoff between dials grows with ``_redials``. The first failure of a ``_healthy`` lane resets it.
+        self._healthy = True
         self._redials = 1
         self._soon_until = 0.0
         self._reports = self._skips = 0
         self._redial_at: float | None = None
         self._fetch_at: float | None = None
         self._answer_by: float | None = None
-        self._last_cut: tuple[int, int] = (-1, -1)
+        # The log's end and last epoch after the previous truncation; (-1, -1) once the logs agree.
+        self._last_truncation: tuple[int, int] = (-1, -1)
         # When a throttled follower may fetch again.
-        self._free_at = 0.0
+        self._throttled_until = 0.0
 
     @property
     def durable_end(self) -> int:
-        """The end this replica vouches for."""
+        """The end that counts for the leader's high watermark."""
         return self.synced_end if self.durable else self.end
 
     @property
@@ -228,7 +250,7 @@ class ReplicaMachine:
         """The first effects."""
         effects: list[Effect] = []
         if self.durable:
-            self._ask_sync(effects)
+            self._request_sync(effects)
         self._follow(effects, now)
         return effects
 
@@ -240,14 +262,14 @@ class ReplicaMachine:
         effects: list[Effect] = []
         before = self._leader()
         self.slice = slice
-        if old.throttle and slice.throttle and self._free_at > now:
+        if old.throttle and slice.throttle and self._throttled_until > now:
             # The bytes that were fetched ahead count at the new rate.
-            self._free_at = now + (self._free_at - now) * old.throttle / slice.throttle
+            self._throttled_until = now + (self._throttled_until - now) * old.throttle / slice.throttle
         moved = slice.leader_epoch != old.leader_epoch or self._address(self._leader()) != self._address(before)
         # Under the old broker epoch this replica cannot be in the ISR, and its parked fetch carries that.
         if moved or slice.broker_epoch != old.broker_epoch or slice.report_end != old.report_end:
             self._hang_up(effects)
-            self._well, self._reports = True, 0
+            self._healthy, self._reports = True, 0
             self._follow(effects, now)
             return effects
         if self._fetch_at is not None:
@@ -255,7 +277,7 @@ class ReplicaMachine:
             self._fetch_at = now
         if self._fetching and slice.partition_epoch > old.partition_epoch and self.node not in slice.isr:
             # A follower outside the ISR may join again only after it has reported the new partition epoch.
-            self._persisted(effects)
+            self._send_persisted(effects)
         return effects
 
     def connected(self, dial: int, now: float) -> list[Effect]:
@@ -271,14 +293,14 @@ class ReplicaMachine:
     def disconnected(self, dial: int, now: float, *, host_gone: bool = False) -> list[Effect]:
         """The lane of this dial is closed, or never opened; ``host_gone``: the host could not be reached."""
         if dial == self.dial and (self._dialling or self.connected_now):
-            self._again(now, soon=not host_gone)
+            self._schedule_redial(now, soon=not host_gone)
         return []
 
     def tick(self, now: float) -> list[Effect]:
         """Do what is due; to be called at ``deadline``, and harmless at any other time."""
         effects: list[Effect] = []
         if self._answer_by is not None and self._answer_by <= now:
-            self._give_up(effects, now)
+            self._reconnect(effects, now)
         if self._redial_at is not None and self._redial_at <= now:
             self._follow(effects, now)
         if self._fetch_at is not None and self._fetch_at <= now:
@@ -295,25 +317,25 @@ class ReplicaMachine:
         self._answer_by = None
         effects: list[Effect] = []
         if answer.epoch != self.slice.leader_epoch:
-            self._give_up(effects, now)
+            self._reconnect(effects, now)
         elif answer.code == OffsetOutOfRangeError.code:
             self._out_of_range(effects, answer, now)
-            self._hold_loss(effects, now)
+            self._report_loss_first(effects, now)
         elif answer.code == OffsetMovedToTieredStorageError.code:
             effects.append(Skip(dial, answer.local_start))
         elif answer.code:
-            self._give_up(effects, now)
+            self._reconnect(effects, now)
         elif answer.diverging_epoch >= 0:
-            self._diverged(effects, answer)
-            self._hold_loss(effects, now)
+            self._truncate_diverged(effects, answer)
+            self._report_loss_first(effects, now)
         else:
-            self._last_cut = (-1, -1)
+            self._last_truncation = (-1, -1)
             self._leader_watermark, self._leader_start = answer.high_watermark, answer.log_start
             if size:
-                self._spend(size, now)
+                self._charge_throttle(size, now)
                 effects.append(Append(dial))
             else:
-                self._well = True
+                self._healthy = True
                 self._take_watermark(effects)
                 self._fetch(effects, now)
         return effects
@@ -338,9 +360,9 @@ class ReplicaMachine:
         effects: list[Effect] = []
         if end <= self.end:
             # Not one whole batch: to ask for the same again at once would go on for ever.
-            self._give_up(effects, now)
+            self._reconnect(effects, now)
             return effects
-        self.end, self._well = end, True
+        self.end, self._healthy = end, True
         if short_sync and self.durable:
             self._ready = False
         moved: list[Effect] = []
@@ -349,7 +371,7 @@ class ReplicaMachine:
         self._fetch(effects, now)
         effects += moved
         if self.durable:
-            self._ask_sync(effects)
+            self._request_sync(effects)
         return effects
 
     def append_failed(self, now: float) -> list[Effect]:
@@ -357,7 +379,7 @@ class ReplicaMachine:
         effects: list[Effect] = []
         # The leader's log start counts all the same: deleted records may be what fills the disk.
         self._take_watermark(effects)
-        self._give_up(effects, now)
+        self._reconnect(effects, now)
         return effects
 
     def is_current(self, dial: int) -> bool:
@@ -369,20 +391,20 @@ class ReplicaMachine:
         self._skips += 1
         self._fetch_at = now + pause_s(self._skips, SKIP_S, SKIP_MAX_S)
 
-    def cut(self, end: int, high_watermark: int, log_start: int, now: float) -> list[Effect]:
-        """The log was cut, and has these offsets now."""
+    def truncated(self, end: int, high_watermark: int, log_start: int, now: float) -> list[Effect]:
+        """The log was truncated or reset, and has these offsets now."""
         self.end, self.high_watermark, self.log_start = end, high_watermark, log_start
         self.synced_end = min(self.synced_end, end)
         self._skips = 0
         effects: list[Effect] = []
-        if (end, self.epochs.latest) == self._last_cut:
-            # There was nothing to cut, so the next answer would be the same.
-            self._give_up(effects, now)
+        if (end, self.epochs.latest) == self._last_truncation:
+            # There was nothing to truncate, so the next answer would be the same.
+            self._reconnect(effects, now)
         else:
-            self._last_cut = (end, self.epochs.latest)
+            self._last_truncation = (end, self.epochs.latest)
             self._fetch(effects, now)
         if self.durable:
-            self._ask_sync(effects)
+            self._request_sync(effects)
         return effects
 
     def synced(self, end: int, now: float) -> list[Effect]:
@@ -395,11 +417,11 @@ class ReplicaMachine:
             self._fetch(effects, now)
         self._report(effects)
         if self.durable:
-            self._ask_sync(effects)
+            self._request_sync(effects)
         return effects
 
     def trimmed(self, log_start: int) -> None:
-        """The log begins here now, by the leader's word or by our own retention."""
+        """The log begins here now, because of the leader's log start or this log's retention."""
         self.log_start = log_start
         self.high_watermark = max(self.high_watermark, log_start)
 
@@ -408,7 +430,7 @@ class ReplicaMachine:
         self.durable = durable
         effects: list[Effect] = []
         if durable:
-            self._ask_sync(effects)
+            self._request_sync(effects)
         elif not self._ready:
             self._ready = True
             self._fetch(effects, now)
@@ -435,7 +457,7 @@ class ReplicaMachine:
             return
         self.dial += 1
         self._dialling = True
-        self._leader_watermark = self._leader_start = self._reported = -1
+        self._leader_watermark = self._leader_start = self._reported_end = -1
         effects.append(Dial(self.dial, self.slice.leader, peer.host, peer.port))
 
     def _hang_up(self, effects: list[Effect]) -> None:
@@ -444,32 +466,32 @@ class ReplicaMachine:
         self._dialling = self.connected_now = self._fetching = False
         self._redial_at = self._fetch_at = self._answer_by = None
 
-    def _again(self, now: float, *, soon: bool = True) -> None:
+    def _schedule_redial(self, now: float, *, soon: bool = True) -> None:
         self._dialling = self.connected_now = self._fetching = False
         self._fetch_at = self._answer_by = None
-        if self._well:
+        if self._healthy:
             # This is the first failure in a row.
-            self._well = False
+            self._healthy = False
             self._soon_until, self._redials = now + REDIAL_SOON_S, 1
         elif not soon or now >= self._soon_until:
             self._redials += 1
         self._redial_at = now + pause_s(self._redials, REDIAL_S, REDIAL_MAX_S)
 
-    def _give_up(self, effects: list[Effect], now: float) -> None:
-        """Give up the lane after an error, and dial again, a little later each time."""
+    def _reconnect(self, effects: list[Effect], now: float) -> None:
+        """Close the lane after an error, and dial again, a little later each time."""
         self._hang_up(effects)
-        self._again(now)
+        self._schedule_redial(now)
 
     def _fetch(self, effects: list[Effect], now: float) -> None:
         self._fetch_at = None
         if not self.connected_now or self._fetching or not self._ready:
             return
-        if self._rate and self._free_at > now:
-            self._fetch_at = self._free_at
+        if self._rate and self._throttled_until > now:
+            self._fetch_at = self._throttled_until
             return
         self._fetching = True
         self._answer_by = now + self.wait_ms / 1000 + ANSWER_S
-        self._reported = self.durable_end
+        self._reported_end = self.durable_end
         message = FetchLog(
             epoch=self.slice.leader_epoch,
             node=self.node,
@@ -488,8 +510,8 @@ class ReplicaMachine:
         )
         effects.append(Fetch(self.dial, message))
 
-    def _diverged(self, effects: list[Effect], answer: LogFetched) -> None:
-        """Cut to the end of the diverging epoch, or of this log's largest epoch not above it, whichever is lower."""
+    def _truncate_diverged(self, effects: list[Effect], answer: LogFetched) -> None:
+        """Truncate to the diverging epoch's end, or to that of this log's largest epoch not above it, if lower."""
         epoch, end = self.epochs.end_of(answer.diverging_epoch, self.end)
         offset = min(answer.diverging_end, self.end, end if epoch >= 0 else self.end)
         if offset <= answer.log_start and answer.log_start > self.log_start:
@@ -503,11 +525,11 @@ class ReplicaMachine:
         if self.end < answer.log_start or self.end > answer.end:
             effects.append(Reset(answer.log_start))
         else:
-            self._give_up(effects, now)
+            self._reconnect(effects, now)
 
     @property
     def acknowledged_end(self) -> int:
-        """A cut below this offset is a loss.
+        """A truncation below this offset loses acknowledged records.
 
         A leader that ``logeion recover`` has chosen may lack acknowledged records, and a power cut may have set this
         log's high watermark back. So all records from before the recovery count.
@@ -515,12 +537,12 @@ class ReplicaMachine:
         recovered = is_before_recovery(self.epochs.epoch_at(self.end - 1), self.slice.leader_epoch)
         return self.end if recovered else self.high_watermark
 
-    def _hold_loss(self, effects: list[Effect], now: float) -> None:
-        """Replace a cut of acknowledged records by a report, until the metadata log has the loss (F4)."""
-        cut = effects[0] if len(effects) == 1 else None
-        if isinstance(cut, (Truncate, Reset)) and cut.offset < self.acknowledged_end and self.slice.report_loss:
-            effects[0] = self._log_report(lost=(cut.offset, max(cut.offset, self.high_watermark)))
-            self._give_up(effects, now)
+    def _report_loss_first(self, effects: list[Effect], now: float) -> None:
+        """Replace a truncation of acknowledged records by a report, until the metadata log has the loss (F4)."""
+        first = effects[0] if len(effects) == 1 else None
+        if isinstance(first, (Truncate, Reset)) and first.offset < self.acknowledged_end and self.slice.report_loss:
+            effects[0] = self._log_report(lost=(first.offset, max(first.offset, self.high_watermark)))
+            self._reconnect(effects, now)
 
     def _log_report(self, lost: tuple[int, int] | None = None) -> LogReport:
         return LogReport(
@@ -541,17 +563,17 @@ class ReplicaMachine:
         if start > self.log_start:
             effects.append(Trim(start))
 
-    def _ask_sync(self, effects: list[Effect]) -> None:
+    def _request_sync(self, effects: list[Effect]) -> None:
         if not self._syncing and self.synced_end < self.end:
             self._syncing = True
             effects.append(Sync())
 
     def _report(self, effects: list[Effect]) -> None:
-        if self.connected_now and self.durable_end > self._reported >= 0:
-            self._persisted(effects)
+        if self.connected_now and self.durable_end > self._reported_end >= 0:
+            self._send_persisted(effects)
 
-    def _persisted(self, effects: list[Effect]) -> None:
-        self._reported = self.durable_end
+    def _send_persisted(self, effects: list[Effect]) -> None:
+        self._reported_end = self.durable_end
         message = Persisted(
             epoch=self.slice.leader_epoch,
             incarnation=self.incarnation,
@@ -567,10 +589,10 @@ class ReplicaMachine:
         throttle = self.slice.throttle
         return throttle if throttle and self.node not in self.slice.isr else 0
 
-    def _spend(self, size: int, now: float) -> None:
+    def _charge_throttle(self, size: int, now: float) -> None:
         rate = self._rate
         if rate:
-            self._free_at = max(self._free_at, now - BURST_S) + size / rate
+            self._throttled_until = max(self._throttled_until, now - BURST_S) + size / rate
 
     def _max_bytes(self) -> int:
         rate = self._rate

@@ -25,7 +25,7 @@ class Readers:
 
     def watch(self, lane: Lane, request: int, message: Watch) -> None:
         """Answer as soon as the log differs from the last answer on this lane; at once for the offset -1."""
-        lane.on_closed = self._parted
+        lane.on_closed = self._on_lane_closed
         if message.offset < 0:
             self._told.pop(lane, None)
         self._waiting[lane] = (request, message)
@@ -48,15 +48,15 @@ class Readers:
                     self._answer(lane, request, _refusal(str(error)))
 
     def dismiss(self) -> None:
-        """End all watches, because the log was cut. What the gateways know of its files is void."""
+        """End all watches, because the log was truncated. What the gateways know of its files is void."""
         for lane in list(self._told):
-            lane.close("the follower has cut its log")
+            lane.close("the follower has truncated its log")
 
     def _answer(self, lane: Lane, request: int, answer: Advanced | Refused) -> None:
         self._waiting.pop(lane, None)
         lane.reply(request, answer)
 
-    def _parted(self, lane: Lane, reason: str) -> None:
+    def _on_lane_closed(self, lane: Lane, reason: str) -> None:
         self._waiting.pop(lane, None)
         self._told.pop(lane, None)
 

@@ -202,7 +202,7 @@ def roll_back_to_the_records_of_a_leader_in_between():
 
 def test_the_records_of_a_leader_in_between_do_not_win_by_their_newer_epoch(monkeypatch):
     roll_back_to_the_records_of_a_leader_in_between()
-    monkeypatch.setattr(Progress, "may_inherit", lambda *arguments: True)
+    monkeypatch.setattr(Progress, "may_commit_inherited", lambda *arguments: True)
     with pytest.raises(Violated, match="I2"):
         roll_back_to_the_records_of_a_leader_in_between()
 

@@ -271,7 +271,7 @@ def test_a_short_idle_time_waits_for_the_first_request_and_seldom_checks_a_group
         service = group_service.GroupService(Mock(loop=loop), Mock(), machine, idle_s=1, grace_s=15, **parts)
         service.follow = Mock()
         while times[-1] < 60 and not service.leaving:
-            service._look_idle()
+            service._check_idle()
             times.append(times[-1] + loop.call_later.call_args.args[0])
         return times[:-1]
 

@@ -223,7 +223,7 @@ def test_a_diverging_log_is_cut_to_where_both_may_agree(
     # Nothing else of that answer counts (KAFKA-14704).
     assert effects == [Truncate(cut, False)]
     machine.epochs.truncate_end(cut)
-    (fetch,) = only(machine.cut(cut, 0, 0, 0.0), Fetch)
+    (fetch,) = only(machine.truncated(cut, 0, 0, 0.0), Fetch)
     assert fetch.message.offset == cut and machine.high_watermark == 0
 
 
@@ -231,7 +231,7 @@ def test_a_cut_below_the_watermark_is_marked_as_what_it_is() -> None:
     machine = follower([(3, 0)], 30, high_watermark=25)
     fetching(machine)
     assert machine.answered(1, answer(diverging_epoch=3, diverging_end=20), 0, 0.0) == [Truncate(20, True)]
-    machine.cut(20, 20, 0, 0.0)
+    machine.truncated(20, 20, 0, 0.0)
     assert machine.high_watermark == 20
 
 
@@ -242,7 +242,7 @@ def test_a_log_that_parts_from_its_leader_s_below_where_that_begins_is_begun_ane
     effects = machine.answered(1, answer(log_start=18, diverging_epoch=0, diverging_end=18), 0, 0.0)
     assert effects == [Reset(18)]
     machine.epochs.truncate_end(-1)
-    (fetch,) = only(machine.cut(18, 18, 18, 0.0), Fetch)
+    (fetch,) = only(machine.truncated(18, 18, 18, 0.0), Fetch)
     assert (fetch.message.offset, fetch.message.last_epoch) == (18, -1)
 
 
@@ -250,9 +250,9 @@ def test_a_divergence_without_anything_to_cut_does_not_go_round_for_ever() -> No
     machine = follower([(3, 0)], 30)
     fetching(machine)
     machine.answered(1, answer(diverging_epoch=3, diverging_end=30), 0, 0.0)
-    assert only(machine.cut(30, 0, 0, 0.0), Fetch)
+    assert only(machine.truncated(30, 0, 0, 0.0), Fetch)
     machine.answered(1, answer(diverging_epoch=3, diverging_end=30), 0, 0.0)
-    effects = machine.cut(30, 0, 0, 0.0)
+    effects = machine.truncated(30, 0, 0, 0.0)
     assert effects == [Hangup(1)] and machine.deadline is not None
 
 
@@ -261,7 +261,7 @@ def test_an_end_before_the_leaders_start_means_to_begin_there() -> None:
     fetching(machine)
     assert machine.answered(1, answer(code=1, log_start=50, high_watermark=80), 0, 0.0) == [Reset(50)]
     machine.epochs.truncate_end(-1)
-    (fetch,) = only(machine.cut(50, 50, 50, 0.0), Fetch)
+    (fetch,) = only(machine.truncated(50, 50, 50, 0.0), Fetch)
     assert (fetch.message.offset, fetch.message.last_epoch, fetch.message.high_watermark) == (50, -1, 50)
 
 
@@ -392,7 +392,7 @@ def test_a_cut_while_a_sync_is_under_way_is_not_undone_by_it() -> None:
     assert Sync() in machine.written(30, 0.0)
     machine.answered(1, answer(diverging_epoch=3, diverging_end=20), 0, 0.0)
     machine.epochs.truncate_end(10)
-    machine.cut(10, 0, 0, 0.0)
+    machine.truncated(10, 0, 0, 0.0)
     machine.synced(30, 0.0)
     assert machine.durable_end == 10
 
@@ -496,7 +496,7 @@ def agree(leader: Copy, replica: Copy) -> int:
                     pending += behind.written(offset + 1, 0.0)
                 case Truncate(offset=offset):
                     replica.cut(offset)
-                    pending += behind.cut(len(replica.records), 0, 0, 0.0)
+                    pending += behind.truncated(len(replica.records), 0, 0, 0.0)
                 case Fetch(message=message):
                     waiting.append(message)
                 case Sync():

@@ -67,7 +67,7 @@ def ack_early(patch: pytest.MonkeyPatch) -> None:
 
 def watermark_unsynced(patch: pytest.MonkeyPatch) -> None:
     """The leader counts what it has written, synced or not."""
-    patch.setattr(Machine, "_own_end", lambda self: self.offsets.end)
+    patch.setattr(Machine, "_durable_end", lambda self: self.offsets.end)
 
 
 def same_epoch(patch: pytest.MonkeyPatch) -> None:
@@ -109,8 +109,8 @@ def stale_incarnation(patch: pytest.MonkeyPatch) -> None:
         if follower is not None and before > follower.end:
             follower.progress(before, self.offsets.end, now)
             if follower.node not in self.progress.isr.maximal:
-                self.progress.review(effects, now)
-            self._settle(effects, now)
+                self.progress.review_isr(effects, now)
+            self._acknowledge(effects, now)
         return effects
 
     patch.setattr(Machine, "fetched", fetched)
@@ -118,14 +118,14 @@ def stale_incarnation(patch: pytest.MonkeyPatch) -> None:
 
 def expand_early(patch: pytest.MonkeyPatch) -> None:
     """Whoever has reached the watermark and keeps up joins the ISR, though a new leader's watermark is an old one."""
-    honest = Progress.review
+    honest = Progress.review_isr
 
     def review(self: Progress, effects: list[Effect], now: float) -> None:
         start, self._offsets.epoch_start = self._offsets.epoch_start, 0
         honest(self, effects, now)
         self._offsets.epoch_start = start
 
-    patch.setattr(Progress, "review", review)
+    patch.setattr(Progress, "review_isr", review)
 
 
 def shrink_alone(patch: pytest.MonkeyPatch) -> None:
@@ -176,7 +176,7 @@ def truncate_to_watermark(patch: pytest.MonkeyPatch) -> None:
 
 def watermark_first(patch: pytest.MonkeyPatch) -> None:
     """The watermark of a reply that says where the logs part is taken, then the log is cut (KAFKA-14704)."""
-    honest = ReplicaMachine._diverged
+    honest = ReplicaMachine._truncate_diverged
 
     def diverged(self: ReplicaMachine, effects: list[Any], answer: m.LogFetched) -> None:
         watermark = min(answer.high_watermark, self.end)
@@ -185,13 +185,13 @@ def watermark_first(patch: pytest.MonkeyPatch) -> None:
             effects.append(Commit(watermark))
         honest(self, effects, answer)
 
-    patch.setattr(ReplicaMachine, "_diverged", diverged)
+    patch.setattr(ReplicaMachine, "_truncate_diverged", diverged)
 
 
 def suffix_kept(patch: pytest.MonkeyPatch) -> None:
     """A follower does not cut what it knows to be committed: it waits until the leader's log is as long as its own, and
     goes on as if both agreed."""
-    cut, fetch, out_of_range = ReplicaMachine._diverged, ReplicaMachine._fetch, ReplicaMachine._out_of_range
+    cut, fetch, out_of_range = ReplicaMachine._truncate_diverged, ReplicaMachine._fetch, ReplicaMachine._out_of_range
 
     def diverged(self: ReplicaMachine, effects: list[Any], answer: m.LogFetched) -> None:
         found: list[Any] = []
@@ -209,11 +209,11 @@ def suffix_kept(patch: pytest.MonkeyPatch) -> None:
 
     def waiting(self: ReplicaMachine, effects: list[Any], answer: m.LogFetched, now: float) -> None:
         if "kept" in vars(self):
-            self._give_up(effects, now)
+            self._reconnect(effects, now)
         else:
             out_of_range(self, effects, answer, now)
 
-    patch.setattr(ReplicaMachine, "_diverged", diverged)
+    patch.setattr(ReplicaMachine, "_truncate_diverged", diverged)
     patch.setattr(ReplicaMachine, "_out_of_range", waiting)
     patch.setattr(ReplicaMachine, "_fetch", trusting)
 
@@ -601,13 +601,13 @@ def stale_answers(patch: pytest.MonkeyPatch) -> None:
 
 def late_append(patch: pytest.MonkeyPatch) -> None:
     """Whoever had a session once may append for ever."""
-    honest = Machine._objection
+    honest = Machine._append_error
 
     def objection(self: Machine, item: Mail) -> Any:
         item.writer = ""
         return honest(self, item)
 
-    patch.setattr(Machine, "_objection", objection)
+    patch.setattr(Machine, "_append_error", objection)
 
 
 def old_generation(patch: pytest.MonkeyPatch) -> None:
