@@ -28,6 +28,7 @@ from logeion.actors.settings.config import GroupsSection
 from tests.sim.clients.members import NOT_COORDINATOR, ClassicMember, ConsumerMember, MemberBase
 from tests.sim.world.configs import Pace
 from tests.sim.world.engine import Stuck, Violated
+from tests.sim.world.invariants import check_group
 
 TOPIC, TOPIC_ID, PARTITIONS = "t", "0" * 31 + "1", 6
 PROTOCOLS = ("classic", "consumer", "both")
@@ -85,6 +86,7 @@ class Host:
 
     def _follow(self, step: object, before: ClassicGroup | ConsumerGroup | None) -> None:
         after = self.machine.membership
+        check_group(after)
         if before is not None and type(after) is not type(before) and len(after.members) > 1:  # type: ignore[union-attr]
             self.world.changes += 1
         records, replies = step.records, step.replies  # type: ignore[attr-defined]

@@ -14,6 +14,7 @@ from logeion.actors.replica.machine import Commit, ReplicaMachine, Reset, Trunca
 from logeion.actors.storage.shell import LogShell
 from logeion.log.log import Log
 from logeion.wire.errors import StorageError
+from tests.sim.world.invariants import check_follower, check_leader
 from tests.sim.world.shells import ShellProcess
 from tests.sim.world.system import SimSystem
 
@@ -71,6 +72,8 @@ class LogProcess(ShellProcess):
 
     def stepped(self) -> None:
         self.look_again()
+        if self.log is not None and self.shell.serving is not None:
+            (check_leader if self.spec.kind == "partition" else check_follower)(self.name, self.machine)
 
     def look_again(self) -> None:
         """Let the judge look, if anything has changed."""
