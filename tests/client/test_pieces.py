@@ -244,7 +244,7 @@ class LongPolls(FakeCluster):
             (entry,) = topic.partitions
             entry.records = entry.records[: read_header(entry.records).size]
         if not answer.responses:
-            await asyncio.sleep(request.max_wait_ms / 1000)
+            await asyncio.sleep(request.max_wait_ms / 1000)  # nothing may happen: the broker holds the fetch
         return answer
 
 
