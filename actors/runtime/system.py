@@ -34,6 +34,13 @@ from .shared_metadata import SharedMetadata
 _chance = random.SystemRandom()
 
 
+class DiskSpace:
+    """The loop time until which the data directory's disk is known to have plenty of room (``storage/room.py``)."""
+
+    def __init__(self) -> None:
+        self.plenty_until: float = float("-inf")
+
+
 class System:
     """Lanes, files, threads, the time of day, chance, and the end of the actor. The loop has the monotonic clock."""
 
@@ -58,6 +65,8 @@ class System:
         files.data_dir = config.node.data_dir if config else None
         self.files: Files = files
         self.chance: random.Random = _chance
+        # The actors of a worker share one.
+        self.disk_space: DiskSpace = DiskSpace()
 
     @property
     def config(self) -> Config:

@@ -19,20 +19,22 @@ PLENTY, PLENTY_S = 8 * 1024**3, 0.5
 class Room:
     """The room on the disk of one log, as ``measure`` last found it. The amounts are bytes, and may be negative."""
 
-    __slots__ = ("_cause", "_directory", "_free", "_headroom", "_plenty_until", "_system", "_time")
+    __slots__ = ("_cause", "_directory", "_free", "_had_plenty", "_headroom", "_system", "_time")
 
     def __init__(self, system: System, directory: str) -> None:
         self._system, self._directory = system, directory
         self._free, self._headroom = sys.maxsize, 0
         self._time = system.loop.time
         self._cause = ""
-        self._plenty_until = float("-inf")
+        self._had_plenty = False
 
     def glance(self) -> Room:
-        """``measure`` for each append: a disk that had plenty of room a moment ago is not asked again."""
-        now = self._time()
-        if now >= self._plenty_until and self.measure().for_producers > PLENTY:
-            self._plenty_until = now + PLENTY_S
+        """``measure`` for each append, but not if a log of this worker found plenty of room a moment ago."""
+        now, shared = self._time(), self._system.disk_space
+        if not self._had_plenty or now >= shared.plenty_until:
+            self.measure()
+            if self._had_plenty:
+                shared.plenty_until = now + PLENTY_S
         return self
 
     def measure(self) -> Room:
@@ -46,7 +48,9 @@ class Room:
             self._cause = ""
             self._free = free if size else sys.maxsize
             self._headroom = reserve.headroom(self._system.config.storage.reserve_bytes, size)
-        self._plenty_until = float("-inf")
+        self._had_plenty = self._free - self._headroom > PLENTY
+        if not self._had_plenty:
+            self._system.disk_space.plenty_until = float("-inf")
         return self
 
     @property

@@ -207,6 +207,7 @@ class WorkerShell(Shell):
 
     def _make(self, spec: ActorSpec, system: System) -> Shell:
         self.share_metadata(system)
+        system.disk_space = self.system.disk_space
         shared = self.shared
         match spec:
             case LeaderSpec():

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -14,7 +15,7 @@ from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config, NodeSection, StorageSection
 from logeion.actors.storage.compaction import Compaction
 from logeion.actors.storage.disk_jobs import DiskJobs
-from logeion.actors.storage.room import Room
+from logeion.actors.storage.room import PLENTY, PLENTY_S, Room
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
@@ -50,6 +51,25 @@ def test_the_reserve_file_follows_the_partitions_and_the_setting(tmp_path: Path)
         (tmp_path / f"logs-{number}").mkdir()
     assert [filled(setting) for setting in (SETTING, 2 * MIB, 0)] == [19 * MIB, MIB, 0]
     assert not reserve.draw(str(tmp_path))
+
+
+def test_logs_ask_a_disk_with_plenty_of_room_once_for_all_and_each_sees_a_shortage() -> None:
+    loop, disk = Mock(), Mock()
+    system = System(loop)
+    system.files = disk
+    rooms = [Room(system, f"logs-{number}") for number in range(3)]
+
+    def calls(now: float, free: int) -> int:
+        loop.time.return_value = now
+        disk.space = Mock(return_value=(free, 1 << 40))
+        assert [room.glance().is_short for room in rooms] == [not free] * 3
+        return disk.space.call_count
+
+    assert [calls(now, 2 * PLENTY) for now in (0.0, 0.0, PLENTY_S)] == [3, 0, 1]
+    assert [calls(2 * PLENTY_S, free) for free in (0, 0, 2 * PLENTY)] == [3, 3, 3]
+    disk.space.return_value = 0, 1 << 40
+    rooms[-1].measure()
+    assert calls(2 * PLENTY_S, 0) == 3
 
 
 @running
