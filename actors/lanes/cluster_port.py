@@ -55,6 +55,8 @@ LOOK_S = 0.005
 FRESH_NS = 20_000_000
 HELD: bytes = LEADER_SOCKETS.encode()
 COMPLAIN_S = 1.0
+# A peer that sends nothing and leaves within this time has only checked whether the port is open.
+PORT_CHECK_S = 2.0
 NO_RESOURCES = (errno.EMFILE, errno.ENFILE, errno.ENOBUFS, errno.ENOMEM)
 SECRET_MIN, SECRET_MAX = 16, 4096
 NOT_ACCEPTED = "the peer did not accept our proof: is the secret the same? Is cluster.generation?"
@@ -233,6 +235,7 @@ class _Arrival:
         self._secret = port.secret
         # The TLS handshake while it runs; the socket is then the task's.
         self._securing: asyncio.Task[bool] | None = None
+        self._accepted_at: float = port.loop.time()
         self._timer = port.loop.call_later(HANDSHAKE_S, self._late)
 
     def begin(self) -> None:
@@ -246,7 +249,9 @@ class _Arrival:
 
     def _secured(self, connection: NewConnection, task: asyncio.Task[bool]) -> None:
         error = None if task.cancelled() else task.exception()
-        if error is not None:
+        if isinstance(error, EOFError):
+            self._peer_left("the peer began no TLS handshake: has it a cluster.cert_file?", logging.WARNING)
+        elif error is not None:
             self.drop(f"TLS failed: {cause_of(error) if isinstance(error, OSError) else error}")
         if self._closed or task.cancelled():
             connection.close()
@@ -273,11 +278,10 @@ class _Arrival:
         except (BlockingIOError, InterruptedError, ssl.SSLWantReadError):
             return
         except OSError as error:
-            self.drop(error.strerror or str(error), logging.INFO)
+            self._peer_left(error.strerror or str(error))
             return
         if not data:
-            # The dialler may have ended, or a program has only checked whether the port is open.
-            self.drop("the peer left during the handshake" if self._data else "the peer sent nothing", logging.INFO)
+            self._peer_left("the peer left during the handshake" if self._data else "the peer sent nothing")
             return
         self._data += data
         if len(self._data) < self._need:
@@ -360,6 +364,12 @@ class _Arrival:
             self.drop(f"the peer finished no TLS handshake within {HANDSHAKE_S:.0f} s: has it a cluster.cert_file?")
         else:
             self.drop(f"the peer sent no proof within {HANDSHAKE_S:.0f} s")
+
+    def _peer_left(self, cause: str, level: int = logging.INFO) -> None:
+        """A check of the port is not logged: each node without a quorum makes one every few seconds."""
+        has_sent = bool(self._data) or isinstance(self._sock, ssl.SSLSocket)
+        is_check = not has_sent and self._owner.loop.time() < self._accepted_at + PORT_CHECK_S
+        self.drop("" if is_check else cause, level)
 
     def drop(self, cause: str, level: int = logging.WARNING) -> None:
         """Close the connection without an answer; ``cause`` is for our log."""

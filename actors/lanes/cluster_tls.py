@@ -40,10 +40,14 @@ class ClusterTls:
         return cls(config) if config.cluster.cert_file else None
 
     async def meet(self, connection: NewConnection, thread: Executor) -> bool:
-        """Node: the first session. False for a dialler that may use the secret instead."""
+        """Node: the first session. False for a dialler that may use the secret instead.
+
+        Raises ``EOFError`` if the dialler leaves before its first byte.
+        """
         try:
             async with asyncio.timeout(SILENT_S if self.optional else None):
-                await connection.peek()
+                if not await connection.peek():
+                    raise EOFError
         except TimeoutError:
             if self.optional:
                 return False

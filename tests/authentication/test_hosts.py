@@ -111,6 +111,26 @@ async def test_the_secret_does_not_replace_a_good_certificate(
 
 
 @pytest.mark.asyncio
+@pytest.mark.parametrize("listener", ["node", "optional", None])
+@pytest.mark.parametrize("is_quick", [True, False])
+async def test_a_probe_is_not_logged_but_a_peer_that_has_waited_is(
+    files: Secrets,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    caplog: pytest.LogCaptureFixture,
+    listener: str | None,
+    is_quick: bool,
+) -> None:
+    monkeypatch.setattr(cluster_port, "PORT_CHECK_S", 60.0 if is_quick else 0.0)
+    caplog.set_level("INFO", cluster_port.log.name)
+    async with host(tmp_path, own := tls(files, listener)) as (port, _):
+        assert await cluster_port.reaches_host(port.loop, *port.addresses[0])
+        # The port accepts in order, so it has seen the probe after this.
+        assert not await has_ended(port.loop, *port.addresses[0], "target", secret=SECRET, tls=own)
+    assert ("dropped a connection" in caplog.text) != is_quick
+
+
+@pytest.mark.asyncio
 async def test_the_key_that_tls_uses_proves_nothing_outside_of_tls(files: Secrets, tmp_path: Path) -> None:
     async with host(tmp_path, tls(files, "optional")) as (port, _):
         with pytest.raises(LaneError, match="did not accept our proof"):
