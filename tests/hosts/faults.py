@@ -42,6 +42,8 @@ LATE_S = (3.0, 6.0)
 HANG_S = 10.0
 # Clients must go on so soon after a host was cut off. Before that, they get some time to recover from earlier faults.
 CUT_OFF_S, RECOVER_S = 30.0, 15.0
+# aiokafka's consumer waits so long for a fetch that a host has lost, and meanwhile sends that host no other.
+LOST_FETCH_S = 40.0
 HANGS = ("voter_hangs", "voter_disk_hangs", "broker_hangs", "broker_disk_hangs")
 BAD_COPIES = tuple(f"power_all_{harm}" for harm in ("cut_short", "flipped", "emptied", "rolled_back"))
 # The faults that need three replicas. With two and min.insync.replicas=1, a lost copy may be the only one in sync.
@@ -268,7 +270,9 @@ class HostFaults(Faults):
     def split_cut_off(self) -> Injected:
         """One host loses all others, until it sends clients away and every producer and group has gone on."""
         histories = {load.name: load.history for load in self.run.loads}
-        # After an earlier power cut, aiokafka's consumer can still wait for its request timeout of 40 s.
+        # A lost fetch shows only when its host leads again. It must time out early enough for the group to recover.
+        earliest = self.network.unplugged_at + LOST_FETCH_S + RECOVER_S - CUT_OFF_S
+        time.sleep(max(0.0, earliest - time.monotonic()))
         excused = stalled_clients(histories, self.keys, RECOVER_S)
         self.effects["clients that were stalled before a host was cut off"] += len(excused)
         self.cluster.wait_healthy(MENDED_S)

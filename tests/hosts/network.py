@@ -75,6 +75,8 @@ class Network:
         for name, value in SYSCTL.items():
             Path("/proc/sys/net/ipv4", name).write_text(value)
         self._rules: list[str] = []
+        # When a host last lost its cable or its power.
+        self.unplugged_at = 0.0
         _ip("link set lo up", f"addr add {ROUTER}/32 dev lo")
         # Packets for a host without power vanish. An "unreachable" would tell the sender at once.
         _ip("link add void up arp off type veth peer name sink", "link set sink up")
@@ -105,6 +107,7 @@ class Network:
     def unplug(self, *numbers: int) -> None:
         """These hosts hear nothing and are not heard, not by clients either."""
         _ip(*(f"link set host{number} down" for number in numbers))
+        self.unplugged_at = time.monotonic()
 
     def cut(self, links: Iterable[Link]) -> None:
         """These links drop every packet. Clients still reach all hosts."""
