@@ -62,7 +62,8 @@ class CutOffWatch(Component):
             self._cut_off = True
             log.warning(
                 "this node is cut off: it cannot reach nodes %s, and closes its clients' connections until it can; "
-                "check those hosts, and the network to their cluster ports",
+                "check those hosts, and the network to their cluster ports. "
+                "If they are lost, `logeion log dump` prints the records, and `logeion recover` makes a new quorum",
                 sorted(unreachable),
             )
         # Each time, because a Gateway may have restarted.

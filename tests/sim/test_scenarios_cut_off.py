@@ -42,6 +42,17 @@ def test_only_the_cut_off_node_sends_clients_away_also_after_a_restart_of_its_no
     stage.calm()
 
 
+def test_the_last_node_serves_again_when_a_host_is_back_without_its_node() -> None:
+    stage = Stage(gateways=1)
+    stage.isolate(1)
+    stage.down(2)
+    stage.down(3)
+    stage.wait(lambda: refusing(stage) == [1], limit=6.0)
+    stage.network.heal()
+    stage.cut(1, 3)
+    stage.wait(lambda: not refusing(stage), limit=3.0)
+
+
 @pytest.mark.parametrize("fault", ["killed voters", "one link", "a short split"])
 def test_a_node_keeps_its_clients(fault: str) -> None:
     stage = Stage(gateways=1)

@@ -16,9 +16,10 @@ from logeion.launcher import PROGRAM
 from logeion.wire import apis
 from tests.harness.peers import KAFKA_LIBS
 from tests.harness.polling import until
+from tests.harness.secured import Secrets, SecuredClient
 from tests.harness.served import Served, served
 from tests.harness.tools import ROOT, require_file
-from tests.harness.wire_client import FETCH, WITHIN_S, WireClient
+from tests.harness.wire_client import FETCH, METADATA, WITHIN_S, WireClient
 from tests.soak.cut_off import SETTINGS, VICTIM, create_on_victim
 
 pytestmark = [pytest.mark.release, pytest.mark.timeout(600)]
@@ -41,10 +42,15 @@ def refuses(cluster: Served) -> bool:
 
 
 def test_the_address_of_a_cut_off_node_still_leads_to_the_others_and_to_the_admin_http(tmp_path: Path) -> None:
-    with served(tmp_path, "abc", SETTINGS, voters=3) as cluster:
+    files = Secrets(tmp_path)
+    with served(tmp_path, "abc", SETTINGS + files.settings(), voters=3) as cluster:
         cluster.ask("chaos", "partition", str(VICTIM), "--for", "10m", "--yes")
         until(lambda: refuses(cluster), WITHIN_S)
         assert "this node is cut off: it cannot reach nodes [1, 2]" in (tmp_path / f"log-{VICTIM}").read_text()
+        (details,) = cluster.commands[VICTIM].read_details()["nodes"]
+        with SecuredClient(details["endpoints"]["SASL_SSL"]["address"], files.context()) as secured:
+            assert not secured.log_in("SCRAM-SHA-256", files.conversation("SCRAM-SHA-256")).error_code
+            assert len(secured.ask(METADATA, 12, apis.MetadataRequest(topics=[])).brokers) == 3
         with logeion.connect(cluster.listener(VICTIM)) as client:
             client.admin.create_topic("elsewhere", replication_factor=2)
         subprocess.run([*PROGRAM, "chaos", "heal", "-b", cluster.listener(VICTIM)], check=True, timeout=60)
