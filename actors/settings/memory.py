@@ -49,7 +49,7 @@ class MemoryBudget:
 
     @property
     def groups(self) -> int:
-        """How many groups may be in use. A small group takes about 50 KiB, so they fill a fifth of the budget."""
+        """How many groups may be in use. A small group takes about 35 KiB, so they fill a seventh of the budget."""
         return max(1_000, min(4 * self.total // MIB, 10_000))
 
     def free_buffers(self, workers: int) -> int:
