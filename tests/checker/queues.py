@@ -5,6 +5,7 @@ The lines have the form that ``history`` describes. A job is a partition and an 
 * ``acquired``: [[partition, offset, delivery count], …], from the broker ``node``.
 * ``acknowledging``: [[partition, offset, type], …], written before the request leaves. ``acknowledged``: the same, with
   the answer. ok is confirmed, and fail is surely not applied.
+* ``taken_in_burst``: a thread of the blocking client has taken a job itself. This is only counted.
 * ``disconnect``: the process gives up its session with ``node``, or all sessions.
 * ``connections_ended``: a kill has ended the gateway of ``node``, and so all connections to that node.
 * ``queue_ended``: a kill has ended the Queue of this partition on ``node``, at some moment of the line's time.
@@ -125,6 +126,9 @@ class QueueHistory:
                 for lock in job.locks:
                     if lock.proc == op["proc"] and not lock.is_ended and op["t_ret"] < lock.until:
                         lock.until = op["t_inv"] + self._lock_s
+
+    def _on_taken_in_burst(self, op: Op) -> None:
+        self.counts["jobs taken in bursts"] += 1
 
     def _on_disconnect(self, op: Op) -> None:
         for lock in self._locks_of[op["proc"]]:
