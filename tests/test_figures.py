@@ -6,6 +6,7 @@ import copy
 import os
 import re
 import subprocess
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,8 @@ from bench import __main__ as steps
 from bench.figures import pages, plot, speed, text
 from bench.harness import report, results
 from bench.harness.results import Origin, Result
+from bench.micro.clients.process import MeasurementError
+from bench.micro.clients.shapes import CPU, SHAPES
 from tests.harness.tools import ROOT
 
 PUBLISHED = results.read(results.PUBLISHED)
@@ -91,6 +94,16 @@ def test_the_clients_table_has_medians_with_ranges_and_keeps_cpu_and_elapsed_tim
     cpu, elapsed, caption = pages.TABLES["clients"]({"clients": result})
     assert cpu.endswith("| 200 (100 to 900) | - |") and elapsed.endswith("ms a record | 1.5 (1.5 to 1.5) | - |")
     assert "aiokafka 1.2" in caption.replace("\n", " ")
+
+
+def test_a_client_that_fails_late_loses_only_its_own_figures():
+    from bench.micro.clients import __main__ as clients  # needs confluent-kafka
+
+    turns = [{CPU: cpu} for cpu in (9.0, 1.0, 2.0, 3.0)]
+    processes = {"logeion": Mock(side_effect=turns), "aiokafka": Mock(side_effect=[*turns[:2], MeasurementError()])}
+    found = {"send": clients.measure_shape(SHAPES["send"], 3, processes, Mock())}
+    assert found == {"send": {"logeion": turns[1:], "aiokafka": []}}
+    assert clients.failures(found) == ["aiokafka in send"] and "2.00 (1.00-3.00)" in clients.table(found, [*processes])
 
 
 def test_a_load_at_which_kafka_was_not_warm_shows_below_the_table():

@@ -4,7 +4,7 @@
 
 Each client has a process, and first runs each shape with a few records. Then the clients take turns, in reverse order
 in every second round. The broker is one node with flush=os. A run whose only option is --trees also publishes its
-figures, without those of the trees.
+figures, without those of the trees. If a client fails in a shape, the run goes on, and its result is only a trial.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from statistics import median
 from bench.harness import report, results
 from bench.harness.rounds import Figures, Rounds, parser_for
 from bench.harness.systems import logeion
-from bench.micro.clients.process import Measure, client_process
+from bench.micro.clients.process import Measure, MeasurementError, client_process
 from bench.micro.clients.shapes import AIOKAFKA, ALL_PEERS, COMPILED, CONFLUENT, FACTORS, PLAIN, SHAPES, Shape
 from bench.micro.clients.topics import Topics
 from logeion import builds
@@ -41,22 +41,31 @@ def takes_part(client: str, shape: Shape) -> bool:
 
 
 def measure_shape(shape: Shape, count: int, processes: dict[str, Measure], topics: Topics) -> Rounds:
+    """A client that has failed has no rounds."""
+
     def measure(client: str, scale: float) -> Figures:
         scaled = shape.scaled(scale * FACTORS.get((client, shape.action), 1.0))
         if scaled.reads:
             topics.fill(scaled)
         figures = processes[client](scaled)
         if scaled.writes:
-            topics.check_output(client, scaled)
+            topics.check_output(scaled)
         return figures
 
     rounds: Rounds = {client: [] for client in processes if takes_part(client, shape)}
-    for client in rounds:
-        measure(client, WARM)
-    for number in range(count):
-        for client in reversed(rounds) if number % 2 else rounds:
-            figures = measure(client, 1.0)
-            rounds[client].append({name: round(figures[name], 3) for name in shape.figures})
+    working = list(rounds)
+    for number in range(count + 1):
+        for client in working[:: 1 if number % 2 else -1]:
+            try:
+                figures = measure(client, 1.0 if number else WARM)
+            except MeasurementError as error:
+                print(f"{client} has failed in {shape.title}: {error}", file=sys.stderr, flush=True)
+                working.remove(client)
+                rounds[client].clear()
+                topics.read_output()
+            else:
+                if number:
+                    rounds[client].append({name: round(figures[name], 3) for name in shape.figures})
     return rounds
 
 
@@ -74,8 +83,9 @@ def measure_all(options: argparse.Namespace, checkouts: dict[str, Path]) -> dict
         for name in options.shapes:
             began, shape = time.monotonic(), SHAPES[name].scaled(options.scale)
             found[name] = measure_shape(shape, options.rounds, processes, topics)
-            said = ", ".join(f"{client} {spread(turns, shape.figures[0])}" for client, turns in found[name].items())
-            print(f"{name}, in {time.monotonic() - began:.1f} s: {said}", file=sys.stderr, flush=True)
+            for figure in shape.figures:
+                said = ", ".join(f"{client} {spread(turns, figure)}" for client, turns in found[name].items())
+                print(f"{name}, in {time.monotonic() - began:.1f} s, {figure}: {said}", file=sys.stderr, flush=True)
     return found
 
 
@@ -90,10 +100,14 @@ def table(found: dict[str, Rounds], clients: list[str]) -> str:
     rows = []
     for name, rounds in found.items():
         for figure in SHAPES[name].figures:
-            medians = {client: median(turn[figure] for turn in turns) for client, turns in rounds.items()}
+            medians = {client: median(turn[figure] for turn in turns) for client, turns in rounds.items() if turns}
             shares = [report.ratio(medians.get(PLAIN), medians.get(other)) for other in others]
             rows.append([f"{name}: {figure}", *(spread(rounds.get(client, []), figure) for client in clients), *shares])
     return report.table(["median (lowest-highest)", *clients, *(f"share of {other}" for other in others)], rows)
+
+
+def failures(found: dict[str, Rounds]) -> list[str]:
+    return [f"{client} in {name}" for name, rounds in found.items() for client, turns in rounds.items() if not turns]
 
 
 def main() -> None:
@@ -121,7 +135,12 @@ def main() -> None:
     print(report.heading(STEP), table(found, list(checkouts)), sep="\n", flush=True)
     parameters["versions"] = {client: version(client) for client in options.clients if client in ALL_PEERS}
     kept = {name: {client: rounds[client] for client in CLIENTS if client in rounds} for name, rounds in found.items()}
-    results.save_step(STEP, origin, parameters, kept)
+    if failures(kept):
+        results.save(STEP, results.Result(origin, parameters, kept), "a client has failed")
+    else:
+        results.save_step(STEP, origin, parameters, kept)
+    if failed := failures(found):
+        sys.exit(f"failed: {', '.join(failed)}")
 
 
 if __name__ == "__main__":

@@ -21,31 +21,41 @@ RUN_MAX_S = 120
 Measure = Callable[[Shape], dict[str, float]]
 
 
+class MeasurementError(Exception):
+    """A client has failed in one shape. The other measurements go on."""
+
+
 @contextlib.contextmanager
 def client_process(client: str, tree: Path, bootstrap: str) -> Iterator[Measure]:
-    """``tree`` is the checkout of Logeion's client."""
+    """``tree`` is the checkout of Logeion's client. After a failure, the next measurement gets a new process."""
     program = f"from {__name__} import serve; serve({client!r}, {str(tree)!r}, {bootstrap!r})"
     environment = os.environ | {"LOGEION_BUILD": "compiled" if client == COMPILED else "plain"}
-    pipe = subprocess.PIPE
-    with subprocess.Popen([sys.executable, "-c", program], stdin=pipe, stdout=pipe, env=environment) as child:
+    command, pipe = [sys.executable, "-c", program], subprocess.PIPE
+    child: subprocess.Popen[bytes] | None = None
 
-        def measure(shape: Shape) -> dict[str, float]:
-            assert child.stdin and child.stdout
-            child.stdin.write(msgspec.json.encode(shape) + b"\n")
-            child.stdin.flush()
-            if not (line := child.stdout.readline()):
-                raise SystemExit(f"{client} has failed with status {child.wait()} in: {shape.title}")
-            return msgspec.json.decode(line, type=dict[str, float])
+    def measure(shape: Shape) -> dict[str, float]:
+        nonlocal child
+        if child is None or child.poll() is not None:
+            child = stack.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, env=environment))
+            stack.callback(child.kill)
+        assert child.stdin and child.stdout
+        child.stdin.write(msgspec.json.encode(shape) + b"\n")
+        child.stdin.flush()
+        if not (line := child.stdout.readline()):
+            raise MeasurementError(f"its process has ended with status {child.wait()}")
+        return msgspec.json.decode(line, type=dict[str, float])
 
-        try:
-            yield measure
-        finally:
-            child.kill()
+    with contextlib.ExitStack() as stack:
+        yield measure
 
 
 def serve(client: str, tree: str, bootstrap: str) -> None:
     """Measures each shape of the standard input, and prints its figures."""
     sys.path.insert(0, tree)
+    if client == COMPILED:
+        from logeion.client.answers import COMPILED_FROM_BYTES, prepare_decoder
+
+        prepare_decoder(COMPILED_FROM_BYTES)  # the answers of a warm-up may be too small for that
     for line in sys.stdin:
         shape = msgspec.json.decode(line, type=Shape)
         name = client.replace("-", "_") if client in ALL_PEERS else "logeion_aio" if shape.in_asyncio else "logeion"

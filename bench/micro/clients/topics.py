@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from confluent_kafka import Consumer, KafkaError, Producer, TopicPartition
 
+from bench.micro.clients.process import MeasurementError
 from bench.micro.clients.shapes import OUTPUT, OUTPUT_PARTITIONS, Shape, checksum
 from tests.harness.raw_client import RawClient
 
@@ -42,8 +43,13 @@ class Topics:
             producer.produce(topic, value, key, partition, headers=headers_of(number) if data.headers else [])
         assert not producer.flush(WAIT_S), f"{topic} is not filled after {WAIT_S:g} s"
 
-    def check_output(self, client: str, shape: Shape) -> None:
+    def check_output(self, shape: Shape) -> None:
         """Fails unless the new records are the shape's, and the empty one with which each producer connects."""
+        if self.read_output() != (shape.records + 1, checksum(shape)):
+            raise MeasurementError("it has written wrong records")
+
+    def read_output(self) -> tuple[int, int]:
+        """The number and the checksum of the new records."""
         self._reader.assign([TopicPartition(OUTPUT, *place) for place in enumerate(self._checked)])
         before, total, ended = sum(self._checked), 0, set()
         while len(ended) < OUTPUT_PARTITIONS:
@@ -56,8 +62,7 @@ class Topics:
             else:
                 total += len(record.key()) * len(record.value())
         self._reader.unassign()
-        if (sum(self._checked) - before, total) != (shape.records + 1, checksum(shape)):
-            raise SystemExit(f"{client} has written wrong records in: {shape.title}")
+        return sum(self._checked) - before, total
 
 
 def headers_of(number: int) -> list[tuple[str, bytes]]:
