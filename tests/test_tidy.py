@@ -25,7 +25,8 @@ PRODUCT = ("actors", "client", "logeion")
 # Where a broad catch is the design: it logs once and ends the process, the command or the one request. In the client,
 # what the program's own callbacks and partitioners raise is theirs alone, and a defect fails the batch it is about.
 MAY_CATCH_ALL = re.compile(
-    r"actors/(runtime/(shell|actor_process|actor_scope|shared_threads|turns)|tree/supervisor)\.py|logeion/cli/(main|node/up)\.py"
+    r"actors/(runtime/(shell|actor_process|loop/(actor_scope|shared_threads|turns))|tree/supervisor)\.py|"
+    r"logeion/cli/(main|node/up)\.py"
     r"|logeion/runner/process\.py"
     r"|actors/gateway/port/authentication\.py"  # one client's handshake does not end the Gateway
     r"|actors/gateway/port/throttle\.py"  # passes every error on to the handler that it times

@@ -22,7 +22,7 @@ from ..messages import AlterConfigs, ConfigChange
 from ..metadata.image import CORDONED, THROTTLED, ConfigChanged, MetadataImage, MetadataRecord, PartitionChanged, Topic
 from ..metadata.safety import MIN_ISR, UNCLEAN
 from ..settings import hints
-from ..settings.config import keys
+from ..settings.loading import keys
 from ..settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, LOSSES, TABLES, TOPIC
 from . import elections, features, losses, mirrors, tiers
 

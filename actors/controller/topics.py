@@ -30,8 +30,8 @@ from ..metadata.image import (
     TopicDeleted,
 )
 from ..rules.topic_names import INTERNAL_TOPICS, REPLICAS, check_name
-from ..settings.config import GroupsSection
 from ..settings.group_settings import group_ranges
+from ..settings.sections import GroupsSection
 from . import features, mirrors, tiers
 from .configs import GroupLimits, checked
 from .placement import place

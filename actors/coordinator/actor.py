@@ -49,10 +49,10 @@ from ..messages.exit_codes import EXIT_IDLE
 from ..messages.groups import CROWDED, IDLE, KAFKA_FORMAT, UPKEEP
 from ..metadata.features import GROUP_VERSION, MIGRATING, all_support
 from ..rules.offsets_topic import coordinator_socket, index_socket
-from ..runtime.pacer import Line
+from ..runtime.cluster.topics import Topics
+from ..runtime.loop.pacer import Line
 from ..runtime.specs import GroupSpec
 from ..runtime.system import System
-from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from .consumer import ConsumerGroup
 from .group_service import GroupService

@@ -26,7 +26,7 @@ from logeion.wire import errors
 
 from .. import messages as m
 from ..rules.consumer_protocol import subscribed_topics
-from ..settings.config import GroupsSection
+from ..settings.sections import GroupsSection
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, converted
 from .step import Now, Step, Token
 

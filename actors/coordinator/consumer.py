@@ -26,7 +26,7 @@ from logeion.wire import errors
 
 from ..messages import ConsumerHeartbeat, ConsumerHeartbeatAnswered, GroupDescribed, OffsetToCommit, TopicPartitions
 from ..rules.topic_patterns import Patterns, compiled
-from ..settings.config import GroupsSection
+from ..settings.sections import GroupsSection
 from .assignors import ASSIGNORS, DEFAULT, Partitions
 from .members import ConsumerMember, as_lists, as_set
 from .records import ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue

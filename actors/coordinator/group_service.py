@@ -21,8 +21,8 @@ from logeion.wire.records import Record
 from .. import messages as m
 from ..component import Component
 from ..lanes.lane import Lane, LaneError
-from ..runtime.pacer import Line
-from ..runtime.stall_alarm import StallAlarm
+from ..runtime.loop.pacer import Line
+from ..runtime.loop.stall_alarm import StallAlarm
 from ..runtime.system import System
 from ..storage.state_log import STEP_RECORDS, StateWriter
 from .machine import MANY, GroupMachine, Request

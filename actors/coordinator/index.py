@@ -18,7 +18,7 @@ from logeion.wire.markers import read_marker
 from logeion.wire.records import batch_records
 
 from ..messages import FetchOffsets, GroupEntry, GroupPositions, OffsetsFetched, PositionsListed
-from ..settings.config import GroupsSection
+from ..settings.sections import GroupsSection
 from ..storage.tail import BATCH_BYTES_MAX
 from .kafka_schemas import usual_commit
 from .machine import GroupMachine

@@ -29,11 +29,11 @@ from ..lanes.lane import Lane
 from ..messages.groups import KAFKA_FORMAT
 from ..metadata.features import writes_kafka_format
 from ..rules.offsets_topic import index_socket
+from ..runtime.cluster.topics import Topics
 from ..runtime.companion import CompanionShell
-from ..runtime.pacer import Line
+from ..runtime.loop.pacer import Line
 from ..runtime.specs import CompanionSpec
 from ..runtime.system import System
-from ..runtime.topics import Topics
 from ..storage.tail import Tail
 from .index import GroupIndex
 from .machine import OFFSETS_CHECK_MS

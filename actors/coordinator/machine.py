@@ -17,8 +17,8 @@ from logeion.wire import errors
 
 from .. import messages as m
 from ..rules.topic_patterns import Patterns
-from ..settings.config import GroupsSection
 from ..settings.group_settings import settings_for
+from ..settings.sections import GroupsSection
 from . import classic_members, consumer, migration
 from .classic import INCONSISTENT, UNKNOWN_MEMBER, ClassicGroup
 from .classic import State as ClassicState

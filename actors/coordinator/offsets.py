@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable, Mapping
 from logeion.wire import errors
 
 from ..messages import OffsetToCommit
-from ..settings.config import GroupsSection
+from ..settings.sections import GroupsSection
 from .records import GroupRecord, OffsetKey, OffsetValue
 from .step import Now
 

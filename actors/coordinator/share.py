@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from logeion.wire import errors
 
 from ..messages import ConsumerHeartbeatAnswered, DescribedMember, GroupDescribed, ShareHeartbeat, TopicPartitions
-from ..settings.config import GroupsSection
+from ..settings.sections import GroupsSection
 from .consumer import JOIN, LEAVE
 from .records import GroupKey, GroupRecord, MemberKey, ShareMemberValue, ShareValue, converted
 from .step import Known, Now, Step

@@ -14,9 +14,9 @@ from ..lanes.bind import bind
 from ..lanes.intake import intake
 from ..lanes.lane import Lane
 from ..lanes.port_file import PortFile
-from ..runtime import reserve
+from ..runtime.files import reserve
+from ..runtime.process.usage import usage
 from ..runtime.shell import Shell
-from ..runtime.usage import usage
 from .dialler import Dialler
 from .port.console_port import ConsolePort
 from .port.kafka_port import Port

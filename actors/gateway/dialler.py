@@ -18,8 +18,8 @@ from ..lanes.pool import LanePool
 from ..lanes.stream import Frame
 from ..metadata.image import Key, MetadataRecord, PartitionChanged
 from ..metadata.security import SecurityRecord
-from ..runtime.leader_lanes import Route, dial_leader
-from ..runtime.pacer import Line
+from ..runtime.cluster.leader_lanes import Route, dial_leader
+from ..runtime.loop.pacer import Line
 from .core.requests import PIECE
 from .state import GatewayState
 

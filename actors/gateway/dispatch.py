@@ -14,8 +14,8 @@ from logeion.wire.apis import APIS
 from logeion.wire.quick_fetch import read_fetch
 from logeion.wire.quick_produce import read_produce
 
-from ..runtime.cluster_view import ClusterView
-from ..runtime.rights import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
+from ..runtime.cluster.cluster_view import ClusterView
+from ..runtime.cluster.permissions import ALTER, ALTER_CONFIGS, DESCRIBE, DESCRIBE_CONFIGS, READ, WRITE
 from .access import cluster_refusals as refusals
 from .access import group_rules, queue_rules, topic_rules, transaction_rules
 from .access.acls import create_acls, delete_acls, describe_acls

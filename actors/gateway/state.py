@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 
 from ..metadata.image import MetadataRecord
-from ..runtime.cluster_view import ClusterView
+from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.system import System
 from ..settings.config import Config
 from .dispatch import api_rows, served

@@ -9,7 +9,7 @@ from typing import Any
 
 from logeion.wire.errors import ConfigError
 
-from ..settings.config import is_any, show_address
+from ..settings.addresses import is_any, show_address
 
 log: logging.Logger = logging.getLogger(__name__)
 

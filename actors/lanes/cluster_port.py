@@ -25,7 +25,8 @@ from logeion.host import notice_lost_peer
 from logeion.wire.errors import ConfigError
 
 from ..messages import LEADER_SOCKETS
-from ..settings.config import Config, show_address
+from ..settings.addresses import show_address
+from ..settings.config import Config
 from . import handshake
 from .acceptor import accept_tcp
 from .cluster_tls import MARK, ClusterTls

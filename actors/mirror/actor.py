@@ -18,7 +18,7 @@ from ..gateway.core.lane_errors import MIRROR, as_kafka
 from ..gateway.core.requests import Deadline, until_applied
 from ..lanes.lane import Lane, LaneError
 from ..node.monitor.peers import Peers
-from ..runtime.cluster_view import ClusterView
+from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.shell import Shell
 from . import promotion, shares
 from .service import REPORT_S, Mirrors

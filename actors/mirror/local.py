@@ -25,7 +25,7 @@ from ..metadata.mirrors import CopyProgress, MirrorChanged, MirrorStop
 from ..node.admin.connections import UserCluster
 from ..node.monitor.peers import Peers
 from ..restarts import Restarts
-from ..runtime.cluster_view import ClusterView
+from ..runtime.cluster.cluster_view import ClusterView
 from . import shares, starts
 from .copier import Copier, source_error
 from .ends import Place, ends_of

@@ -12,7 +12,7 @@ from .. import messages as m
 from ..component import Component
 from ..node.monitor.peers import Peers
 from ..rules.mirrors import mirror_named
-from ..runtime.cluster_view import ClusterView
+from ..runtime.cluster.cluster_view import ClusterView
 from . import shares
 from .local import LocalMirror
 from .memory import Memory

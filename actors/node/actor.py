@@ -26,10 +26,10 @@ from ..lanes.port_file import PortFile
 from ..lanes.tls import http_context
 from ..metadata.features import OFFERED, OFFERED_WITH_STORE
 from ..metadata.image import MetadataImage
-from ..runtime.log_limit import LogLimit
+from ..runtime.output.log_limit import LogLimit
 from ..runtime.shell import Shell
 from ..settings import log_levels
-from ..settings.config import advertised, parse_address
+from ..settings.addresses import advertised, parse_address
 from ..settings.resources import LOGGER
 from ..storage import identity
 from .chaos.injector import Injector

@@ -23,7 +23,7 @@ from logeion.wire.errors import StorageError
 
 from ..lanes.lane import Lane
 from ..messages import LogFetched
-from ..runtime.actor_scope import ignore
+from ..runtime.loop.actor_scope import ignore
 from ..runtime.system import System
 from ..storage.cold import ColdReads
 

@@ -17,8 +17,8 @@ from logeion.log.steps import Steps
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import KafkaError, NotEnoughReplicasError, StorageError
 
-from ..runtime.actor_scope import ignore
-from ..runtime.pacer import Line
+from ..runtime.loop.actor_scope import ignore
+from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .effects import Mail
 from .writer import Batch

@@ -25,7 +25,7 @@ from ..messages import (
     SearchRemote,
     TrimLog,
 )
-from ..runtime.pacer import Line
+from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from ..storage.remote_view import RemoteReads, unanswered
 from ..storage.upkeep import Upkeep

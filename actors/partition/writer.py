@@ -22,7 +22,7 @@ from logeion.wire.native import mypyc_attr
 from ..lanes.stream import Frame
 from ..messages import WriteMarker
 from ..rules.refused_batches import Refusals
-from ..runtime.actor_scope import ignore
+from ..runtime.loop.actor_scope import ignore
 from ..storage.room import Room
 from .effects import Mail, Refuse, Written
 from .transactions import Transactions

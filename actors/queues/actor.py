@@ -20,8 +20,8 @@ from ..messages.groups import IDLE
 from ..rules.queue_settings import EARLIEST, QueueSettings, duration_ms
 from ..rules.queues_topic import queue_socket
 from ..runtime.companion import START_S, CompanionShell
+from ..runtime.loop.stall_alarm import StallAlarm
 from ..runtime.specs import GroupSpec
-from ..runtime.stall_alarm import StallAlarm
 from ..runtime.system import System
 from ..storage.remote_view import RemoteReadError
 from ..storage.tail import WATCH_S

@@ -27,7 +27,7 @@ from ..lanes.calls import setter
 from ..lanes.lane import LaneError
 from ..rules.queue_settings import DEAD_LETTER_PREFIX, TAKES_DEAD_LETTERS
 from ..runtime.companion import CompanionShell
-from ..runtime.pacer import Line
+from ..runtime.loop.pacer import Line
 from . import letters
 from .batches import Batches
 from .leaders import LeaderLane, Retries, find_leader, route_of

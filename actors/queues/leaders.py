@@ -12,8 +12,8 @@ from ..lanes.alarm import Alarm
 from ..lanes.calls import setter
 from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply
 from ..messages import AnyMessage, FindLeader, LeaderFound, Message, Ping
+from ..runtime.cluster.leader_lanes import Route, dial_leader
 from ..runtime.companion import CompanionShell
-from ..runtime.leader_lanes import Route, dial_leader
 
 NODE_S, ANSWER_S = 1.0, 15.0
 # While a request is unanswered, Node is asked so often whether the partition has another leader.

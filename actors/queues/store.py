@@ -17,11 +17,11 @@ from ..lanes.lane import Lane
 from ..lanes.stream import Frame
 from ..rules.queue_settings import QueueSettings
 from ..rules.queues_topic import store_socket
+from ..runtime.cluster.leader_lanes import LeaderLanes
+from ..runtime.cluster.topics import Topics
 from ..runtime.companion import START_S
-from ..runtime.leader_lanes import LeaderLanes
 from ..runtime.specs import CompanionSpec
 from ..runtime.system import System
-from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from . import records
 from .ledger import Account, Ledger, Step

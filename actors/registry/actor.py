@@ -14,8 +14,8 @@ from ..lanes.lane import Lane, LaneError
 from ..lanes.stream import Frame
 from ..lanes.tls import registry_context
 from ..node.http.server import HttpPort
-from ..runtime.cluster_view import ClusterView
-from ..runtime.rights import EVERYTHING, Rights
+from ..runtime.cluster.cluster_view import ClusterView
+from ..runtime.cluster.permissions import EVERYTHING, Permissions
 from ..runtime.shell import Shell
 from . import console, rest
 from .checkers import Checkers
@@ -76,8 +76,8 @@ class RegistryShell(Shell):
             answer = m.Refused(code=RequestTimedOutError.code, reason=str(error))
         lane.reply(request, answer)
 
-    def _rights(self, asked: m.ForUser) -> Rights:
-        return Rights(self._cluster.access, asked.principal, asked.host) if asked.principal else EVERYTHING
+    def _rights(self, asked: m.ForUser) -> Permissions:
+        return Permissions(self._cluster.access, asked.principal, asked.host) if asked.principal else EVERYTHING
 
     async def _answer(self, message: Question, payload: bytes) -> m.Message:
         replica = self.registry.replica

@@ -17,7 +17,7 @@ from logeion.schemas.errors import shortened
 from logeion.schemas.limits import REFERENCES_MAX, check_size, is_deeper
 from logeion.wire.acls import Operation
 
-from ..runtime.rights import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Rights
+from ..runtime.cluster.permissions import CLUSTER, DESCRIBE, EVERYTHING, TOPIC, Permissions
 from .errors import Code, RegistryError
 from .records import ID_MAX, Content, SchemaFields
 from .store import CONTEXT, LATEST
@@ -35,7 +35,7 @@ class Call:
     """``names`` are the variable segments of the path."""
 
     query: dict[str, str]
-    rights: Rights = EVERYTHING
+    rights: Permissions = EVERYTHING
     body: bytes = b""
     names: dict[str, str] = field(default_factory=dict)
 
@@ -121,7 +121,7 @@ class Call:
             self.need(DESCRIBE, reference.subject)
         return fields, content
 
-    # Rights
+    # Permissions
 
     def sees(self, subject: str) -> bool:
         """Whether the client may read this subject."""
@@ -138,7 +138,7 @@ class Call:
             raise RegistryError(Code.NO_RIGHT, f"{denial}{what}")
 
 
-def may_read(rights: Rights, subject: str) -> bool:
+def may_read(rights: Permissions, subject: str) -> bool:
     """Whether these rights let a client read the subject."""
     return rights.access is None or rights.allows(DESCRIBE, TOPIC, topic_of(subject))
 

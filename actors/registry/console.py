@@ -8,7 +8,7 @@ from logeion.schemas import PayloadError
 from logeion.schemas.framing import Framed, unframe
 
 from .. import messages as m
-from ..runtime.rights import Rights
+from ..runtime.cluster.permissions import Permissions
 from .calls import may_read
 from .checkers import Checkers
 from .errors import Code, RegistryError
@@ -20,7 +20,7 @@ from .store import LATEST, LEVEL, Store
 SCHEMAS_MAX = 50
 
 
-def subjects(store: Store, question: m.ListSubjects, rights: Rights) -> object:
+def subjects(store: Store, question: m.ListSubjects, rights: Permissions) -> object:
     """A page of the subjects, each with its latest version."""
     names = sorted(
         name
@@ -62,7 +62,7 @@ async def subject(store: Store, checkers: Checkers, question: m.ShowSubject) -> 
 
 
 async def answer(
-    store: Store, checkers: Checkers, question: m.ListSubjects | m.ShowSubject, rights: Rights
+    store: Store, checkers: Checkers, question: m.ListSubjects | m.ShowSubject, rights: Permissions
 ) -> m.RegistryAnswered:
     """The JSON for a page of the console, or the reason why there is none."""
     if isinstance(question, m.ShowSubject) and not may_read(rights, question.subject):
@@ -78,7 +78,7 @@ async def answer(
     return m.RegistryAnswered(status=200, body=msgspec.json.encode(page))
 
 
-async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rights: Rights) -> m.PartsDecoded:
+async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rights: Permissions) -> m.PartsDecoded:
     """The parts whose schemas this node knows and the user may read. Other bytes may only seem to name a schema."""
     by_schema: dict[int | str, dict[int, Framed]] = {}
     for place, (data, header) in enumerate(question.parts):
@@ -110,7 +110,7 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rig
     return m.PartsDecoded(parts=parts)
 
 
-async def encoded(registry: Registry, question: m.EncodePart, rights: Rights) -> m.PartEncoded:
+async def encoded(registry: Registry, question: m.EncodePart, rights: Permissions) -> m.PartEncoded:
     """The right comes first, so that a refusal does not tell whether the subject exists."""
     if not may_read(rights, question.subject):
         return m.PartEncoded(status=403, problem=f"{rights.principal} may not describe this subject's topic")

@@ -15,9 +15,9 @@ from logeion.wire.sasl import OAUTHBEARER
 from ..gateway.port.identities import Identities
 from ..gateway.port.sasl_session import REFUSAL_DELAY_S
 from ..gateway.port.subjects import subject_of, user_of
-from ..runtime.cluster_view import ClusterView
-from ..runtime.log_limit import LogLimit
-from ..runtime.rights import Rights
+from ..runtime.cluster.cluster_view import ClusterView
+from ..runtime.cluster.permissions import Permissions
+from ..runtime.output.log_limit import LogLimit
 from ..settings.listeners import ANONYMOUS
 from .errors import Code, RegistryError
 
@@ -41,7 +41,7 @@ class Logins:
         """The header WWW-Authenticate."""
         return ", ".join(f'{scheme} realm="logeion"' for scheme in self._schemes)
 
-    async def rights(self, authorization: str, certificate: bytes | None, host: str) -> Rights:
+    async def rights(self, authorization: str, certificate: bytes | None, host: str) -> Permissions:
         """The rights of the client with this header and this certificate. Raises ``RegistryError``."""
         try:
             user = await self._user(authorization, certificate)
@@ -55,7 +55,7 @@ class Logins:
         if not user and self._cluster.config.registry_needs_login():
             ways = " or ".join(f"Authorization: {scheme}" for scheme in self._schemes) or "a certificate"
             raise RegistryError(Code.NO_LOGIN, f"this registry needs a user of the cluster: send {ways}")
-        return Rights(self._cluster.access, f"User:{user}" if user else ANONYMOUS, host)
+        return Permissions(self._cluster.access, f"User:{user}" if user else ANONYMOUS, host)
 
     async def _user(self, authorization: str, certificate: bytes | None) -> str:
         """The user's name; empty if the client has shown nothing that this node checks."""

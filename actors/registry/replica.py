@@ -19,8 +19,8 @@ from ..component import Component
 from ..gateway.core.requests import Deadline, ask_through, until_applied
 from ..lanes.lane import LaneError, RefusedError
 from ..rules.schemas_topic import SCHEMAS_TOPIC
-from ..runtime.cluster_view import ClusterView
-from ..runtime.leader_lanes import Route
+from ..runtime.cluster.cluster_view import ClusterView
+from ..runtime.cluster.leader_lanes import Route
 from .changes import Change
 from .errors import Code, RegistryError
 from .machine import decide

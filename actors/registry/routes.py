@@ -13,7 +13,7 @@ from logeion.schemas import FORMATS, LEVELS
 from logeion.schemas.errors import shortened
 from logeion.wire.acls import Operation
 
-from ..runtime.rights import ALTER_CONFIGS, DELETE, DESCRIBE, WRITE
+from ..runtime.cluster.permissions import ALTER_CONFIGS, DELETE, DESCRIBE, WRITE
 from . import changes, machine
 from .calls import DEFAULT_CONTEXT, Call, check_subject
 from .errors import Code, RegistryError

@@ -31,9 +31,9 @@ from ..gateway.core.lane_errors import checked
 from ..lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError
 from ..lanes.lookups import to_node
 from ..rules.schemas_topic import SCHEMAS_TOPIC
-from ..runtime.cluster_view import ClusterView
-from ..runtime.leader_lanes import Route, dial_leader
-from ..runtime.pacer import Line
+from ..runtime.cluster.cluster_view import ClusterView
+from ..runtime.cluster.leader_lanes import Route, dial_leader
+from ..runtime.loop.pacer import Line
 from ..storage.state_log import append_of
 from ..storage.tail import BATCH_BYTES_MAX, STATE_S, WATCH_S, Tail
 from .changes import Change

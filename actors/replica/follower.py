@@ -38,7 +38,7 @@ from ..messages import (
     Watermark,
 )
 from ..runtime.system import System
-from ..settings.config import ReplicaSection
+from ..settings.sections import ReplicaSection
 from ..storage.commits import Commits
 from ..storage.shared_syncs import SharedSyncs
 from ..storage.syncer import LogSyncer

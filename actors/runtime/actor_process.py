@@ -30,16 +30,17 @@ from ..lanes.lane import introduce, socket_path
 from ..lanes.lane_table import LaneTable
 from ..messages.exit_codes import EXIT_CRASH
 from ..settings.config import Config
-from . import reserve
-from .debug_requests import DebugRequests
-from .garbage import GarbageCollector
+from .faults.debug_requests import DebugRequests
+from .files import reserve
+from .loop.turns import new_loop
+from .output.log_format import set_up_logging
+from .process.garbage import GarbageCollector
+from .process.supervisor_lane import SupervisorEnd
+from .process.thespian_traps import restore_fault_signals
+from .process.thespian_types import Actor
 from .shell import shell_class
 from .specs import ActorSpec
-from .supervisor_lane import SupervisorEnd
 from .system import System
-from .thespian_traps import own_logging, restore_fault_signals
-from .thespian_types import Actor
-from .turns import new_loop
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -79,7 +80,7 @@ class ActorProcess(Actor):
 
     def _become(self) -> None:
         """Give the process the spec's identity: in log lines, in its title and on lanes."""
-        own_logging(Config.decode(self._spec.config).log, self._spec.actor)
+        set_up_logging(Config.decode(self._spec.config).log, self._spec.actor)
         host.set_title(self._spec.title)
         introduce(self._spec.hello())
 

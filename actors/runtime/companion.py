@@ -14,7 +14,7 @@ from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, RefusedError, s
 from ..lanes.suspicion import Suspicion
 from ..messages import Message, leader_socket
 from ..messages.exit_codes import EXIT_LOST
-from .limit_reports import LimitReports
+from .cluster.limit_reports import LimitReports
 from .shell import Shell
 from .specs import CompanionSpec
 from .system import System

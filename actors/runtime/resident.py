@@ -19,11 +19,11 @@ from ..lanes.lane_table import LaneTable
 from ..messages.exit_codes import EXIT_CRASH
 from ..run_time import DISK
 from ..settings.config import Config
-from .actor_exit import ActorExit
-from .actor_loop import ActorLoop
-from .own_files import OwnFiles
-from .pacer import Pacer
-from .shared_threads import SharedThreads
+from .files.own_files import OwnFiles
+from .loop.actor_exit import ActorExit
+from .loop.actor_loop import ActorLoop
+from .loop.pacer import Pacer
+from .loop.shared_threads import SharedThreads
 from .shell import Shell
 from .specs import ActorSpec
 from .system import System

@@ -22,7 +22,7 @@ from ..lanes.lane import Lane, LaneError
 from ..lanes.metadata_lane import MetadataLane, records_of
 from ..messages import AnyMessage, Committed, DescribeQuorum, QuorumDescribed
 from ..metadata.image import MetadataImage
-from .pacer import Line, Pacer
+from .loop.pacer import Line, Pacer
 
 # The longest pause between two attempts to dial the Controller.
 LONGEST_S = 0.2

@@ -26,7 +26,7 @@ from ..lanes.stream import Frame
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH
 from ..settings import log_levels
 from ..settings.config import Config
-from .debug_requests import Asked, DebugRequests, crash
+from .faults.debug_requests import Asked, DebugRequests, crash
 from .specs import ActorSpec
 from .system import System
 

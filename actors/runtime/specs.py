@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from ..kinds import EACH_NODE, KINDS, ROOT, WHILE_NEEDED
 from ..messages import Hello, Slice
-from .thespian_traps import printable
+from .output.log_format import printable
 
 
 @lru_cache(maxsize=8)

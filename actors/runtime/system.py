@@ -24,10 +24,10 @@ from ..lanes.lane_table import LaneTable
 from ..lanes.stream import FrameStream
 from ..lanes.tls_stream import stream_over
 from ..settings.config import Config
-from . import reserve
-from .clock import clock
-from .large_files import LargeFiles
-from .pacer import Pacer
+from .files import reserve
+from .files.large_files import LargeFiles
+from .loop.clock import clock
+from .loop.pacer import Pacer
 from .shared_metadata import SharedMetadata
 
 # All actors share this generator, which has no state but takes 2.5 KB.

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from msgspec.structs import replace
 
-from .config import GroupsSection
+from .sections import GroupsSection
 
 # Kafka's ranges for the time between two heartbeats, and for the session timeout.
 HEARTBEAT_MS, SESSION_MS = (5_000, 15_000), (45_000, 60_000)

@@ -11,7 +11,7 @@ from typing import Final, final
 
 from logeion.log.log import Log
 
-from ..runtime.actor_scope import ignore
+from ..runtime.loop.actor_scope import ignore
 
 # A log is busy while its high watermark takes so many steps in a period. A timer would cost more than fewer writes.
 BUSY_STEPS: Final = 5

@@ -18,7 +18,7 @@ from logeion.wire.errors import StorageError
 from ..component import Component
 from ..rules.offsets_topic import OFFSETS_TOPIC
 from ..rules.transactions_topic import TRANSACTIONS_TOPIC
-from ..runtime.pacer import Line, Pacer
+from ..runtime.loop.pacer import Line, Pacer
 from .disk_jobs import DiskJobs
 
 log: logging.Logger = logging.getLogger(__name__)

@@ -21,7 +21,7 @@ from logeion.log.log import Log
 from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
-from ..runtime import reserve
+from ..runtime.files import reserve
 from ..runtime.system import System
 from .sync_pace import LATE_S, SyncPace
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import errno
 import sys
 
-from ..runtime import reserve
+from ..runtime.files import reserve
 from ..runtime.system import System
 
 # No writer fills so many bytes in so many seconds.

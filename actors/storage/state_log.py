@@ -57,7 +57,7 @@ from ..lanes.suspicion import Suspicion
 from ..messages import AnyMessage, Append, Appended, OpenWriter, Refused, Watch, WriterOpened
 from ..messages.groups import InTransaction
 from ..runtime.companion import START_S, CompanionShell
-from ..runtime.pacer import Line
+from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .tail import Tail
 

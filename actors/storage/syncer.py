@@ -14,7 +14,7 @@ from logeion.log.log import Log, SyncHandle
 from logeion.wire.errors import StorageError
 
 from ..lanes.scopes import scope_of
-from ..runtime.actor_scope import ignore
+from ..runtime.loop.actor_scope import ignore
 from ..runtime.system import System
 from .journal_syncs import Member
 from .shared_syncs import Job, SharedSyncs

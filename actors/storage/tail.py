@@ -19,7 +19,7 @@ from logeion.wire.spans import parts
 from ..lanes.lane import Lane, LaneTimeout
 from ..lanes.suspicion import Suspicion
 from ..messages import Advanced, Message, Watch
-from ..runtime.pacer import Line
+from ..runtime.loop.pacer import Line
 
 READ_BYTES = 1_048_576
 BATCH_BYTES_MAX = 128 * 1024 * 1024

@@ -15,9 +15,9 @@ from logeion.wire.errors import StorageError
 
 from ..lanes.alarm import Alarm
 from ..messages import RemoteTier, Slice
-from ..runtime.actor_scope import ignore
-from ..runtime.pacer import Line
-from ..runtime.reserve import worker_count
+from ..runtime.files.reserve import worker_count
+from ..runtime.loop.actor_scope import ignore
+from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .disk_jobs import DiskJobs

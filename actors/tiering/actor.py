@@ -8,7 +8,7 @@ from pathlib import Path
 from .. import messages as m
 from ..component import handles
 from ..lanes.lane import Lane, refuse
-from ..runtime.cluster_view import ClusterView
+from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.shell import Shell
 from .context import Context
 from .partitions import Partitions

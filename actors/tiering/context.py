@@ -15,7 +15,7 @@ from logeion.tiering.stores import ObjectStore, StoreError
 from logeion.wire.errors import StorageError
 
 from ..messages import LocalTier, Message
-from ..runtime.cluster_view import ClusterView
+from ..runtime.cluster.cluster_view import ClusterView
 from ..runtime.system import System
 from .flow import Flow
 from .machine import Retry

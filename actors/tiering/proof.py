@@ -8,7 +8,7 @@ import contextlib
 from logeion.tiering import names, probe
 from logeion.tiering.stores import ObjectStore, StoreError
 
-from ..runtime.cluster_view import ClusterView
+from ..runtime.cluster.cluster_view import ClusterView
 from .machine import Retry
 
 

@@ -14,7 +14,7 @@ from logeion.wire.errors import KafkaStorageError, StorageError
 from .. import messages as m
 from ..component import Component
 from ..lanes.lane import Lane
-from ..runtime.pacer import Line
+from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .cache import Cache, Failure
 from .claim import Claim

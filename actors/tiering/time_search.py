@@ -19,7 +19,7 @@ from logeion.wire.errors import StorageError
 from logeion.wire.spans import pages
 
 from ..messages import OffsetFound, SearchRemote
-from ..runtime.pacer import Line
+from ..runtime.loop.pacer import Line
 from .cache import Cache
 
 

@@ -14,11 +14,11 @@ from .. import messages as m
 from ..component import handles
 from ..lanes.lane import Lane
 from ..rules.transactions_topic import transactions_socket
-from ..runtime.leader_lanes import LeaderLanes
-from ..runtime.pacer import Line
+from ..runtime.cluster.leader_lanes import LeaderLanes
+from ..runtime.cluster.topics import Topics
+from ..runtime.loop.pacer import Line
 from ..runtime.specs import CompanionSpec
 from ..runtime.system import System
-from ..runtime.topics import Topics
 from ..storage.state_log import StateLogShell
 from . import records
 from .machine import IDS_LIMIT, Answer, Effect, Mark, TransactionMachine, Write

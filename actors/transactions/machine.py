@@ -25,7 +25,7 @@ from logeion.wire.errors import (
 
 from .. import messages as m
 from ..rules.transactions_topic import STATE_NAMES
-from ..settings.config import TransactionsSection
+from ..settings.sections import TransactionsSection
 from . import states
 from .states import ONGOING, PREPARED, Request, Transaction
 

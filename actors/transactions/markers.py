@@ -14,8 +14,8 @@ from ..backoff import pause_s
 from ..component import Component
 from ..lanes.lane import LaneError, RefusedError
 from ..messages import AnyMessage, Appended, NamedPartition, WriteMarker
-from ..runtime.leader_lanes import LeaderLanes
-from ..runtime.topics import Topics
+from ..runtime.cluster.leader_lanes import LeaderLanes
+from ..runtime.cluster.topics import Topics
 from .machine import Mark
 from .states import PREPARE_COMMIT
 

@@ -16,7 +16,7 @@ from pathlib import Path
 from logeion.volumes import contents
 from logeion.wire.errors import LogeionError
 
-from ..runtime import reserve
+from ..runtime.files import reserve
 
 META = "meta.properties"
 # The file that takes META's place in a directory that holds the directories of several nodes.

@@ -30,14 +30,19 @@ from ..lanes.tls import flaws
 from ..messages.exit_codes import EXIT_FAILED
 from ..node.http.access import console_address, shared_token, with_token
 from ..restarts import Restarts
-from ..runtime import node_faults, reserve, signals, stdio
+from ..runtime import signals
+from ..runtime.faults import node_faults
+from ..runtime.files import reserve
 from ..runtime.object_store import check_store, check_store_settings
-from ..runtime.processes import reap
+from ..runtime.output import stdio
+from ..runtime.output.log_format import set_up_logging
+from ..runtime.process.processes import reap
+from ..runtime.process.thespian_traps import install as install_traps
+from ..runtime.process.thespian_traps import keep_open
 from ..runtime.shell import FAILURE, shell_class
 from ..runtime.specs import ActorSpec
-from ..runtime.thespian_traps import install as install_traps
-from ..runtime.thespian_traps import keep_open, own_logging
-from ..settings.config import Config, advertised
+from ..settings.addresses import advertised
+from ..settings.config import Config
 from . import generation
 from .claim import Claim, StartError, check_hard_links, check_usable, claim, clear_run, erase
 from .hang_detector import DISK_MAX_S
@@ -93,7 +98,7 @@ def run(
         generation.check(directory, config.cluster.generation)
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
-    own_logging(config.log, f"command/{config.node.id}")
+    set_up_logging(config.log, f"command/{config.node.id}")
     logging.getLogger("Thespian").setLevel(logging.WARNING)
     for warning in warnings:
         log.warning("%s", warning)

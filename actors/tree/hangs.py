@@ -20,7 +20,7 @@ from logeion import host
 from ..lanes.lane import ANSWER, measure, pack, socket_path, unpack
 from ..lanes.stream import FrameError
 from ..messages import Hello, Ping, Pong
-from ..runtime.supervisor_lane import LIFE
+from ..runtime.process.supervisor_lane import LIFE
 from .hang_detector import HangDetector, Look
 
 log: logging.Logger = logging.getLogger(__name__)

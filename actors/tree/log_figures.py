@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterator
 
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
+from ..runtime.process.usage import usage
 from ..runtime.resident import Resident
-from ..runtime.usage import usage
 from ..storage.room import Room
 from ..storage.shell import LogShell
 

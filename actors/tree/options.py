@@ -12,7 +12,9 @@ import msgspec
 from logeion.addresses import canonical, is_host, is_loopback
 from logeion.wire.errors import ConfigError
 
-from ..settings.config import Config, Loaded, is_any, load
+from ..settings.addresses import is_any
+from ..settings.config import Config
+from ..settings.loading import Loaded, load
 from .claim import META, NODES, StartError, unusable
 from .secured import check_hosts
 

@@ -22,7 +22,8 @@ from ..messages import AnyMessage, Committed, Hello, Subscribe
 from ..metadata.features import OFFERED
 from ..metadata.image import MetadataImage
 from ..runtime.system import System
-from ..settings.config import Config, show_address
+from ..settings.addresses import show_address
+from ..settings.config import Config
 from ..storage import identity
 from .claim import StartError
 

@@ -17,8 +17,9 @@ from logeion.host import first_outgoing_port, mark_port
 from logeion.wire.errors import ConfigError
 
 from ..lanes.bind import bind
-from ..settings.config import Config, RegistrySection
+from ..settings.config import Config
 from ..settings.listeners import Listener
+from ..settings.sections import RegistrySection
 
 # The ports for port 0 ("any") lie below those that the kernel gives to outgoing connections. So no outgoing connection
 # can take such a port while its listener restarts.

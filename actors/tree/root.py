@@ -13,10 +13,10 @@ from logeion import host
 from logeion.wire.errors import ConfigError
 
 from ..lanes.lane import socket_path
-from ..runtime.processes import end_descendants, reap
+from ..runtime.process.processes import end_descendants, reap
+from ..runtime.process.supervisor_lane import LIFE
+from ..runtime.process.thespian_traps import forget_system
 from ..runtime.specs import ActorSpec
-from ..runtime.supervisor_lane import LIFE
-from ..runtime.thespian_traps import forget_system
 from .ports import Ports
 
 THESPIAN_ADDRESS = "127.0.0.1"
@@ -38,7 +38,7 @@ class Root:
         """Start the admin, and a Supervisor of this class. Returns the cause if that failed, else an empty text."""
         from thespian.actors import ActorSystem, ActorSystemException
 
-        from ..runtime import seal
+        from ..runtime.process import seal
 
         seal.install(os.urandom(32), THESPIAN_ADDRESS)
         known = set(host.children(os.getpid()))

@@ -12,7 +12,8 @@ from logeion.wire.errors import ConfigError
 
 from ..lanes.cluster_port import load_secret
 from ..lanes.tls import cluster_context, http_context, lacks_name, registry_context
-from ..settings.config import Config, is_any, parse_address
+from ..settings.addresses import is_any, parse_address
+from ..settings.config import Config
 from ..settings.listeners import Listener, SecurityProtocol
 
 

@@ -30,11 +30,13 @@ from ..kinds import LOCAL_NODE
 from ..messages.exit_codes import EXIT_FAILED
 from ..metadata.safety import defaults_for
 from ..restarts import Restarts
-from ..runtime import quiet_start, stdio
 from ..runtime.object_store import check_store_settings
-from ..runtime.processes import end_descendants, reap
-from ..runtime.thespian_traps import keep_open, own_logging
-from ..settings.config import OF_EACH_NODE, Config, parse_address, show_address
+from ..runtime.output import quiet_start, stdio
+from ..runtime.output.log_format import set_up_logging
+from ..runtime.process.processes import end_descendants, reap
+from ..runtime.process.thespian_traps import keep_open
+from ..settings.addresses import parse_address, show_address
+from ..settings.config import OF_EACH_NODE, Config
 from .claim import NODES, Claim, StartError, check_hard_links, claim, erase
 from .command import (
     STOP_MAX_S,
@@ -82,7 +84,7 @@ def run(options: Options, count: int, announce: Announce, *, restart: bool = Tru
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
     try:
-        own_logging(base.log, "up")
+        set_up_logging(base.log, "up")
         for warning in loaded.warnings:
             log.warning("%s", warning)
         for name in OF_EACH_NODE:
@@ -453,7 +455,7 @@ def _leave_parent(kept: set[int]) -> None:
 def _run_node(config: Config, tied: int, reporting: int, nodes: int) -> int:
     """Run the node command, in its own process; returns its exit code."""
     host.set_title(f"logeion[{config.node.id}] command")
-    own_logging(config.log, f"command/{config.node.id}")
+    set_up_logging(config.log, f"command/{config.node.id}")
     logging.getLogger("Thespian").setLevel(logging.WARNING)
 
     def report(details: dict[str, Any]) -> None:

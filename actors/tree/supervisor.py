@@ -31,11 +31,12 @@ from ..kinds import EACH_NODE, KINDS, POOL, WHILE_NEEDED, kind_of, placed
 from ..messages.exit_codes import EXIT_CONFIG, EXIT_CRASH, EXIT_INTENSITY
 from ..restarts import Restarts, Rule
 from ..runtime.actor_process import ActorProcess
+from ..runtime.output.log_format import set_up_logging
+from ..runtime.process.supervisor_lane import Life, NodeEnd
+from ..runtime.process.thespian_traps import create_child, restore_fault_signals
+from ..runtime.process.thespian_types import Actor
 from ..runtime.shell import FAILURE
 from ..runtime.specs import ActorSpec
-from ..runtime.supervisor_lane import Life, NodeEnd
-from ..runtime.thespian_traps import create_child, own_logging, restore_fault_signals
-from ..runtime.thespian_types import Actor
 from ..settings import log_levels
 from ..settings.config import Config
 from .hang_detector import Farewell
@@ -119,7 +120,7 @@ class Supervisor(Actor):
     def _prepare(self) -> dict[str, Rule]:
         """Give this process its title and its log. Returns the fixed actors, with their restart rules."""
         config = Config.decode(self._spec.config)
-        own_logging(config.log, self._spec.actor)
+        set_up_logging(config.log, self._spec.actor)
         host.set_title(self._spec.title)
         fixed = [f"{kind}/{self._spec.node}" for kind in placed(EACH_NODE) if config.runs(kind)]
         fixed += (f"gateway/{self._spec.node}.{number}" for number in range(2, config.node.gateways + 1))

@@ -23,8 +23,8 @@ from ..messages.exit_codes import EXIT_CRASH, EXIT_LOST, EXIT_MOVED
 from ..partition.actor import PartitionShell
 from ..replica.actor import ReplicaShell
 from ..replica.finder import Finder
-from ..runtime.debug_requests import crash
-from ..runtime.pacer import Line
+from ..runtime.faults.debug_requests import crash
+from ..runtime.loop.pacer import Line
 from ..runtime.resident import KILLED, Resident
 from ..runtime.shell import Shell, TellSupervisor, shell_class
 from ..runtime.specs import ActorSpec, FollowerSpec, LeaderSpec

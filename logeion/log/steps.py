@@ -1,7 +1,7 @@
 """Long work as a generator of short steps. Pure.
 
 A step yields None, or what the next step needs. A caller that shares its process with others heeds these needs
-(``actors/runtime/pacer.py``). Any other caller only iterates.
+(``actors/runtime/loop/pacer.py``). Any other caller only iterates.
 """
 
 from __future__ import annotations

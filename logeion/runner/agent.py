@@ -20,8 +20,8 @@ from logeion import host
 from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
+from logeion.actors.runtime.process.supervisor_lane import SupervisorEnd
 from logeion.actors.runtime.specs import ActorSpec
-from logeion.actors.runtime.supervisor_lane import SupervisorEnd
 from logeion.client.errors import said
 from logeion.client.net.retries import advise
 from logeion.console.job_topics import JobTopics

@@ -16,10 +16,12 @@ import time
 from logeion import host
 from logeion.actors.kinds import TREE
 from logeion.actors.restarts import Restarts
-from logeion.actors.runtime import signals, stdio, thespian_traps
-from logeion.actors.runtime.processes import reap
+from logeion.actors.runtime import signals
+from logeion.actors.runtime.output import log_format, stdio
+from logeion.actors.runtime.process import thespian_traps
+from logeion.actors.runtime.process.processes import reap
 from logeion.actors.runtime.specs import ActorSpec
-from logeion.actors.settings.config import LogSection
+from logeion.actors.settings.sections import LogSection
 from logeion.actors.tree.claim import StartError, claim, clear_run
 from logeion.actors.tree.command import outlives_terminal
 from logeion.actors.tree.hangs import Hangs
@@ -53,7 +55,7 @@ class Runner:
         held = claim(plan.folder, fresh=False)
         for descriptor in (held.tree, plan.output):
             thespian_traps.keep_open(descriptor)
-        thespian_traps.own_logging(LogSection(), f"{plan.name}/command")
+        log_format.set_up_logging(LogSection(), f"{plan.name}/command")
         logging.getLogger("Thespian").setLevel(logging.WARNING)
         host.lead_tree()
         thespian_traps.install(plan.name)

@@ -15,7 +15,7 @@ import subprocess
 
 from logeion import host
 from logeion.actors.runtime import signals
-from logeion.actors.runtime.processes import end_descendants, reap
+from logeion.actors.runtime.process.processes import end_descendants, reap
 from logeion.client import instance
 
 from .plan import UNNOTED, Note, write

@@ -11,10 +11,11 @@ from typing import Any
 
 from logeion import host
 from logeion.actors.messages.exit_codes import EXIT_CRASH
+from logeion.actors.runtime.output.log_format import set_up_logging
+from logeion.actors.runtime.process.thespian_traps import restore_fault_signals
+from logeion.actors.runtime.process.thespian_types import Actor
 from logeion.actors.runtime.specs import ActorSpec
-from logeion.actors.runtime.thespian_traps import own_logging, restore_fault_signals
-from logeion.actors.runtime.thespian_types import Actor
-from logeion.actors.settings.config import LogSection
+from logeion.actors.settings.sections import LogSection
 
 from .plan import Plan
 
@@ -33,7 +34,7 @@ class RunnerActor(Actor, abc.ABC):
         self.spec: ActorSpec = ActorSpec.decode(requirements["spec"])
         self.plan: Plan = Plan.current
         restore_fault_signals()
-        own_logging(LogSection(), f"{self.plan.name}/{self.spec.kind}")
+        set_up_logging(LogSection(), f"{self.plan.name}/{self.spec.kind}")
         host.set_title(self.plan.title(self.spec.actor.replace("/", " ")))
         reading, waker = host.wake_pipe()
         self.signals: int = reading

@@ -12,9 +12,9 @@ from logeion import host
 from logeion.actors.kinds import VITAL
 from logeion.actors.restarts import Rule
 from logeion.actors.runtime import signals
-from logeion.actors.runtime.processes import END_S
-from logeion.actors.runtime.thespian_traps import own_logging
-from logeion.actors.settings.config import LogSection
+from logeion.actors.runtime.output.log_format import set_up_logging
+from logeion.actors.runtime.process.processes import END_S
+from logeion.actors.settings.sections import LogSection
 from logeion.actors.tree.supervisor import Child, Supervisor
 
 from .agent import FAREWELL_S, Agent
@@ -30,7 +30,7 @@ class RunnerSupervisor(Supervisor):
 
     def _prepare(self) -> dict[str, Rule]:
         plan = Plan.current
-        own_logging(LogSection(level="warning"), f"{plan.name}/supervisor")
+        set_up_logging(LogSection(level="warning"), f"{plan.name}/supervisor")
         host.set_title(plan.title("supervisor"))
         host.lead_tree()
         self.stop_quiet_s: float = plan.limits.stop_s + FAREWELL_S

@@ -6,9 +6,9 @@ import json
 import os
 from collections.abc import Mapping
 
-from logeion.actors.settings.config import keys
 from logeion.actors.settings.hints import advice
 from logeion.actors.settings.kafka_names import KAFKA_SETTINGS, dotted, equivalent
+from logeion.actors.settings.loading import keys
 from logeion.spelling import table
 from logeion.wire.errors import ConfigError
 

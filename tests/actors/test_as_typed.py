@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from logeion.actors.settings.config import keys, load
+from logeion.actors.settings.loading import keys, load
 from logeion.errors import ConfigError
 from logeion.spelling import table
 from tests.harness.in_process import run

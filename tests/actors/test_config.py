@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from logeion.actors.settings.config import Config, keys, load, parse_address, show_address
+from logeion.actors.settings.addresses import parse_address, show_address
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.loading import keys, load
 from logeion.cli.main import cli as root
 from logeion.errors import ConfigError
 

@@ -12,8 +12,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.settings import hints
-from logeion.actors.settings.config import advertised, keys, load
+from logeion.actors.settings.addresses import advertised
 from logeion.actors.settings.kafka_names import KAFKA_SETTINGS, equivalent
+from logeion.actors.settings.loading import keys, load
 from logeion.actors.storage import compaction, upkeep
 from logeion.actors.tree import command, options
 from logeion.cli.node.up import up

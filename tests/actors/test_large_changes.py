@@ -17,7 +17,8 @@ from logeion.actors.lanes.metadata_lane import pack_records
 from logeion.actors.metadata.image import TopicCreated
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.rules import topic_patterns
-from logeion.actors.settings.config import Config, GroupsSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import GroupsSection
 from logeion.wire.batch import read_header
 from logeion.wire.records import batch_records
 from tests.actors.coordinator.test_service import APPENDED, serving

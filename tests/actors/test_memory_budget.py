@@ -6,8 +6,9 @@ import psutil
 import pytest
 
 from logeion import host
-from logeion.actors.settings.config import Config, LimitsSection, NodeSection
+from logeion.actors.settings.config import Config
 from logeion.actors.settings.memory import MIB, MemoryBudget
+from logeion.actors.settings.sections import LimitsSection, NodeSection
 
 
 @pytest.mark.parametrize("limit", [None, 600 * MIB, 2**55])

@@ -8,7 +8,7 @@ import tracemalloc
 import msgspec
 import pytest
 
-from logeion.actors.runtime.recent import Recent
+from logeion.actors.runtime.output.recent import Recent
 
 DECODER = msgspec.msgpack.Decoder(list[tuple[int, str]])
 

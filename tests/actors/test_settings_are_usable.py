@@ -13,9 +13,9 @@ from logeion.actors.gateway.admin.config_rows import client_metrics_rows, group_
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.node.machine import throttles
 from logeion.actors.settings import log_levels
-from logeion.actors.settings.config import GroupsSection
 from logeion.actors.settings.group_settings import settings_for
 from logeion.actors.settings.resources import BROKER, CLIENT_METRICS, GROUP, LOGGER, TABLES, TOPIC
+from logeion.actors.settings.sections import GroupsSection
 from logeion.log.config import LogConfig
 from tests.actors.controller.controller_world import World
 

@@ -17,7 +17,7 @@ from logeion.actors.gateway.port.tokens import _trusting
 from logeion.actors.lanes import lookups, pem, watched
 from logeion.actors.lanes.bind import local_address
 from logeion.actors.lanes.tls import cluster_context, flaws, listener_context
-from logeion.actors.settings.config import is_any
+from logeion.actors.settings.addresses import is_any
 from logeion.actors.tree.secured import doubts
 from logeion.addresses import canonical, is_host, is_loopback
 from logeion.client.security import security_of

@@ -21,7 +21,8 @@ from logeion.actors.lanes.lane import LaneError, lane_over, socket_path
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.messages import Ping, Pong
-from logeion.actors.settings.config import ClusterSection, Config
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection
 from logeion.certificates import files_of
 from logeion.cli.main import cli as root
 from logeion.wire.apis import MetadataRequest

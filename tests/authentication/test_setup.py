@@ -8,7 +8,8 @@ import pytest
 from click.testing import CliRunner, Result
 from cryptography.hazmat.primitives import serialization
 
-from logeion.actors.settings.config import Config, load
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.loading import load
 from logeion.actors.tree.options import located
 from logeion.actors.tree.ports import Ports
 from logeion.actors.tree.secured import check_hosts, check_listeners

@@ -15,7 +15,8 @@ from logeion.actors.lanes.new_connection import NewConnection
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.tls import cluster_context
 from logeion.actors.lanes.tls_stream import stream_over
-from logeion.actors.settings.config import ClusterSection, Config
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection
 from logeion.certificates import files_of
 from logeion.wire.buffers import Buffer, FileRange
 from tests.actors.lanes.lane_table_world import until

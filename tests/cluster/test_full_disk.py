@@ -15,7 +15,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec
 
 from logeion import connect
-from logeion.actors.runtime import reserve
+from logeion.actors.runtime.files import reserve
 from logeion.log.disk import redo
 from logeion.log.disk.files import Files
 from logeion.log.disk.store import Store

@@ -12,7 +12,8 @@ import psutil
 import pytest
 
 from logeion import host
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import NodeSection
 from logeion.wire import apis, errors
 from tests.cluster.test_reads import TOPIC, at_each_gateway, serves
 from tests.harness.broker import Broker, running_broker

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from logeion.actors.lanes.port_file import PortFile
 from logeion.actors.node.http.access import open_guard
-from logeion.actors.settings.config import load
+from logeion.actors.settings.loading import load
 from logeion.console import tokens
 from logeion.console.access import Guard, Need
 from logeion.console.app import console

@@ -18,7 +18,8 @@ from logeion.actors.lanes.tls import http_context
 from logeion.actors.node.http import connections
 from logeion.actors.node.http import routes as http_routes
 from logeion.actors.node.http.server import AdminPort
-from logeion.actors.settings.config import Config, HttpSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import HttpSection
 from tests.actors.lanes.lane_table_world import until
 from tests.harness.secured import Secrets
 

@@ -13,8 +13,8 @@ from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import Acl, AclChanged
 from logeion.actors.node.monitor.groups_api import VIEWS_MAX, GroupRow, _Gathered
 from logeion.actors.node.monitor.offset_samples import Offsets
-from logeion.actors.runtime.rights import DESCRIBE, EVERYTHING, GROUP, Access, Rights
-from logeion.actors.settings.config import AclsSection
+from logeion.actors.runtime.cluster.permissions import DESCRIBE, EVERYTHING, GROUP, Access, Permissions
+from logeion.actors.settings.sections import AclsSection
 from logeion.console import http_client, tokens
 from logeion.wire.acls import PatternType, Permission
 from logeion.wire.receipts import receipt_name
@@ -29,7 +29,7 @@ def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
 
     async def rows_of(user: str) -> list[GroupRow]:
         access.follow(image.security)
-        return await gathered.rows(image, Rights(access, f"User:{user}", "127.0.0.1"))
+        return await gathered.rows(image, Permissions(access, f"User:{user}", "127.0.0.1"))
 
     async def run() -> None:
         image.apply(AclChanged(acl=acl))

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.node.http.logins import password_mechanisms
-from logeion.actors.settings.config import load
+from logeion.actors.settings.loading import load
 from logeion.console import logins
 from logeion.console.access import Guard
 from logeion.console.logins import Attempts, Login, Logins

@@ -15,7 +15,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.lanes.cluster_port import load_secret
-from logeion.actors.settings.config import WORKER_BYTES, ClusterSection, Config, NodeSection
+from logeion.actors.settings.config import WORKER_BYTES, Config
+from logeion.actors.settings.sections import ClusterSection, NodeSection
 from logeion.actors.tree.claim import StartError, check_usable, claim, erase
 from logeion.cli.backups import archive
 from logeion.host.cgroups import limits

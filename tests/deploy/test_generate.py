@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 from cryptography import x509
 
-from logeion.actors.settings.config import advertised, load
+from logeion.actors.settings.addresses import advertised
+from logeion.actors.settings.loading import load
 from logeion.cli.kit import profiles
 from tests.harness.in_process import run
 

@@ -12,7 +12,8 @@ import yaml
 from cryptography import x509
 
 from logeion.actors.node.http.access import shared_token
-from logeion.actors.settings.config import advertised, load
+from logeion.actors.settings.addresses import advertised
+from logeion.actors.settings.loading import load
 from logeion.actors.tree.options import check_cluster
 from logeion.actors.tree.secured import check_listeners, doubts
 from logeion.cli.kit import profiles

@@ -242,7 +242,7 @@ def test_cpu_time_is_read_as_each_system_writes_it(used: str, hundredths: int) -
 TREE = """
 import os, sys, time
 from logeion import host
-from logeion.actors.runtime.processes import end_descendants
+from logeion.actors.runtime.process.processes import end_descendants
 
 def fork(depth):
     if child := os.fork():

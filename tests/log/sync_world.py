@@ -9,7 +9,8 @@ from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any
 
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import NodeSection
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.log import Log

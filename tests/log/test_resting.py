@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.runtime.own_files import OwnFiles
+from logeion.actors.runtime.files.own_files import OwnFiles
 from logeion.actors.storage.open_logs import OpenLogs
 from logeion.log.config import LogConfig
 from logeion.log.formats.names import LOCK

@@ -291,7 +291,7 @@ def test_a_process_that_may_not_be_killed_does_not_save_the_others() -> None:
     require_root()
     program = """
 import os, subprocess
-from logeion.actors.runtime import processes
+from logeion.actors.runtime.process import processes
 def start(**more):
     return subprocess.Popen(["sh", "-c", "read end"], stdin=subprocess.PIPE, **more)
 processes.END_S = 0.1

@@ -29,7 +29,7 @@ from logeion.actors import messages as m
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.step import Now, Step
 from logeion.actors.gateway.groups import membership
-from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.sections import GroupsSection
 from logeion.client import answers, clock, positions
 from logeion.client.aio import subscriber
 from logeion.client.aio.subscriber import Subscriber, source_of, typed

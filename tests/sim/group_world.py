@@ -24,7 +24,7 @@ from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, Key, OffsetKey, OffsetValue, decode, encode
 from logeion.actors.coordinator.step import Now
 from logeion.actors.messages import GroupAnswered, Message
-from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.sections import GroupsSection
 from tests.sim.clients.members import NOT_COORDINATOR, ClassicMember, ConsumerMember, MemberBase
 from tests.sim.world.configs import Pace
 from tests.sim.world.engine import Stuck, Violated

@@ -18,8 +18,9 @@ from logeion.actors.gateway.records.visibility import Leadership
 from logeion.actors.node.disk.sweeper import Sweeper
 from logeion.actors.partition.effects import Tell
 from logeion.actors.replica.machine import Effect, Hangup
-from logeion.actors.runtime.cluster_view import ClusterView
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.runtime.cluster.cluster_view import ClusterView
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import NodeSection
 from logeion.wire.apis import FetchRequest
 from logeion.wire.errors import NotLeaderOrFollowerError, OffsetOutOfRangeError, UnknownServerError
 from logeion.wire.quick_fetch import AskedPartition, FetchedPartition

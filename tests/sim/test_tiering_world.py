@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from logeion.actors.runtime.confirmation import Confirmation
+from logeion.actors.runtime.cluster.confirmation import Confirmation
 from tests.sim import test_scenarios_tiering as scenarios
 from tests.sim.cluster_world import run_until_reached, tell
 from tests.sim.tiering_world import TieringWorld

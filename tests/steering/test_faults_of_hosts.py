@@ -12,7 +12,7 @@ import pytest
 import logeion
 from logeion.actors.lanes.network_faults import delay_s, stall_s
 from logeion.actors.messages import Hello
-from logeion.actors.runtime.host_faults import HostFaults
+from logeion.actors.runtime.faults.host_faults import HostFaults
 from logeion.console.steering import Fault, Target
 from tests.harness.raw_client import serves
 from tests.steering.conftest import eventually
@@ -172,7 +172,7 @@ def test_a_slow_processor_rests_four_times_as_long_as_it_works(monkeypatch):
     rests = []
     # Only for this module: other threads of the tests sleep too.
     clock = SimpleNamespace(sleep=rests.append, thread_time=time.thread_time)
-    monkeypatch.setattr("logeion.actors.runtime.host_faults.time", clock)
+    monkeypatch.setattr("logeion.actors.runtime.faults.host_faults.time", clock)
     loop = asyncio.new_event_loop()
     host_faults = HostFaults(loop, "worker")
     host_faults.change([fault("slow-cpu", 1, factor=5)])

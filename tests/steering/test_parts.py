@@ -18,7 +18,7 @@ from logeion.actors.lanes import network_faults, traces
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.taps import LEASE_S, Taps
 from logeion.actors.node.chaos import targets
-from logeion.actors.runtime.recent_log import RecentLog, without_bytes
+from logeion.actors.runtime.output.recent_log import RecentLog, without_bytes
 from logeion.actors.tree.options import Options, settings
 from logeion.cli.actors.tree_lines import tree_lines
 from logeion.cli.scenarios.file import read_scenario

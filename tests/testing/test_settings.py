@@ -9,8 +9,8 @@ import pytest
 
 import logeion
 import logeion.testing
-from logeion.actors.settings.config import load
 from logeion.actors.settings.kafka_names import equivalent
+from logeion.actors.settings.loading import load
 from logeion.testing.settings import translated
 
 pytest_plugins = ["pytester"]

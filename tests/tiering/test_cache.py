@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.runtime.pacer import Line
+from logeion.actors.runtime.loop.pacer import Line
 from logeion.actors.runtime.system import System
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.tiering import TieringSection

@@ -23,7 +23,7 @@ from typing import Any
 import pytest
 
 from logeion.actors.runtime.object_store import open_store
-from logeion.actors.settings.config import load
+from logeion.actors.settings.loading import load
 from logeion.actors.settings.tiering import TieringSection
 from logeion.actors.tree import command
 from logeion.certificates import LOOPBACK, Authority

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import ClusterCreated, ConfigChanged, MetadataImage, TopicCreated
 from logeion.actors.metadata.tiers import TierStarted
-from logeion.actors.runtime.cluster_view import ClusterView
+from logeion.actors.runtime.cluster.cluster_view import ClusterView
 from logeion.actors.settings.config import Config
 from logeion.actors.tiering.context import Context
 from logeion.actors.tiering.partitions import Partitions

@@ -11,7 +11,7 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, SecurityDisable
 from ... import messages as m
 from ...metadata.security import Acl, AclChanged, SecurityRecord
 from ...rules.authorizer import AclFilter
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import in_order, paced
 from ..port.connection import Exchange
 from . import cluster_refusals

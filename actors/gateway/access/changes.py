@@ -10,7 +10,7 @@ from logeion.wire.errors import InvalidRequestError, KafkaError, PolicyViolation
 from ... import messages as m
 from ...metadata.features import check_security
 from ...metadata.security import SecurityRecord
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, ask_applied, error_text
 

@@ -8,7 +8,16 @@ from typing import Any
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, UnknownTopicIdError
 
-from ...runtime.rights import CLUSTER, CLUSTER_ACTION, DELETE, DESCRIBE, GROUP, READ, TOPIC, TRANSACTIONAL_ID
+from ...runtime.cluster.permissions import (
+    CLUSTER,
+    CLUSTER_ACTION,
+    DELETE,
+    DESCRIBE,
+    GROUP,
+    READ,
+    TOPIC,
+    TRANSACTIONAL_ID,
+)
 from ..admin import find_coordinator as coordinators
 from ..core.pace import paced
 from ..groups.offsets import GROUPS_SINCE, IDS_SINCE

@@ -10,8 +10,8 @@ from logeion.wire.apis import APIS, Struct
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import KafkaError
 
-from ...runtime.cluster_view import ClusterView
-from ...runtime.rights import CLUSTER, GROUP, TRANSACTIONAL_ID, Rights
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.permissions import CLUSTER, GROUP, TRANSACTIONAL_ID, Permissions
 from ..core.pace import paced
 from ..core.requests import error_text
 
@@ -24,7 +24,7 @@ class Call(NamedTuple):
     cluster: ClusterView
     header: RequestHeader
     request: Any
-    rights: Rights
+    rights: Permissions
     handle: Callable[[], Awaitable[Any]]
 
 

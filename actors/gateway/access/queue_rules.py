@@ -7,7 +7,7 @@ from typing import Any
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
-from ...runtime.rights import DELETE, DESCRIBE, GROUP, READ, TOPIC
+from ...runtime.cluster.permissions import DELETE, DESCRIBE, GROUP, READ, TOPIC
 from ..core.pace import paced
 from .group_rules import describe_with_topics, may_subscribe
 from .guards import Call, Rule, each, failed, failed_partitions, on_group, whole

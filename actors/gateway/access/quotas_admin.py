@@ -8,7 +8,7 @@ from logeion.wire import apis
 from logeion.wire.errors import InvalidRequestError, KafkaError, UnsupportedVersionError
 
 from ...metadata.security import Entity, QuotaChanged, SecurityRecord
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.resources import ip_of
 from ..core.pace import counted, paced
 from ..port.connection import Exchange

@@ -8,7 +8,7 @@ from logeion.log.config import MIRROR_CONFIGS, TOPIC_CONFIGS
 from logeion.wire import apis, errors
 from logeion.wire.acls import Operation
 
-from ...runtime.rights import (
+from ...runtime.cluster.permissions import (
     ALTER,
     ALTER_CONFIGS,
     CLUSTER,

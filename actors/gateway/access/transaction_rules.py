@@ -7,7 +7,7 @@ from typing import Any
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, OperationNotAttemptedError
 
-from ...runtime.rights import (
+from ...runtime.cluster.permissions import (
     ALTER,
     CLUSTER,
     CLUSTER_ACTION,

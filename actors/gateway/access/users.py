@@ -12,7 +12,7 @@ from logeion.wire import apis, errors
 from logeion.wire.scram import HASHES, ITERATIONS_MAX, ITERATIONS_MIN, MECHANISMS, credential
 
 from ...metadata.security import CredentialChanged, ScramCredential, SecurityRecord
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import counted, in_order, paced
 from ..port.connection import Exchange
 from .changes import alter_each, check_name

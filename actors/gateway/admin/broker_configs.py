@@ -16,10 +16,12 @@ from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 from ...metadata.image import MetadataImage
 from ...metadata.safety import described
 from ...rules.topic_names import REPLICAS
-from ...runtime.cluster_view import ClusterView
-from ...settings.config import Config, GroupsSection, advertised, show_address
+from ...runtime.cluster.cluster_view import ClusterView
+from ...settings.addresses import advertised, show_address
+from ...settings.config import Config
 from ...settings.group_settings import group_defaults, group_ranges
 from ...settings.resources import BROKER_CONFIGS, GROUP_CONFIGS
+from ...settings.sections import GroupsSection
 from ..core.brokers import own_endpoint
 from .config_rows import TYPES, ConfigSource, Layer, Row, broker_layers, default_layers
 

@@ -8,8 +8,8 @@ from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from ...runtime.cluster_view import ClusterView
-from ...runtime.rights import CLUSTER, NOT_ASKED
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.permissions import CLUSTER, NOT_ASKED
 from ..core.brokers import controller_among, endpoints
 from ..core.lane_errors import checked
 from ..core.pace import in_order, paced

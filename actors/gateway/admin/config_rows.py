@@ -14,7 +14,7 @@ from ...settings.resources import CLIENT_METRICS, CLIENT_METRICS_CONFIGS, GROUP,
 
 if TYPE_CHECKING:
     from ...metadata.image import MetadataImage
-    from ...settings.config import GroupsSection
+    from ...settings.sections import GroupsSection
 
 
 class ConfigSource(IntEnum):

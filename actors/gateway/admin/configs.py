@@ -18,7 +18,7 @@ from logeion.wire import apis, errors
 from ... import messages as m
 from ...metadata.image import Topic
 from ...rules.topic_names import check_name
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ...settings import resources
 from ..core.pace import counted, paced
 from ..core.requests import Deadline, ask_applied, check_count, error_text, most_named

@@ -11,8 +11,8 @@ import logging
 from logeion.wire import errors
 from logeion.wire.apis import Coordinator, FindCoordinatorRequest, FindCoordinatorResponse
 
-from ...runtime.cluster_view import ClusterView
-from ...settings.config import show_address
+from ...runtime.cluster.cluster_view import ClusterView
+from ...settings.addresses import show_address
 from ..core.brokers import endpoints
 from ..core.pace import paced
 from ..core.requests import Deadline, error_text

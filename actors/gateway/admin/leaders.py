@@ -10,7 +10,7 @@ from __future__ import annotations
 from logeion.wire import apis, errors
 
 from ... import messages as m
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import in_order, paced
 from ..core.requests import Deadline, ask_in_pieces, check_count, error_text
 from ..port.connection import Exchange

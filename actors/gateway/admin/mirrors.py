@@ -13,8 +13,8 @@ from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
 from ...metadata.image import MetadataImage
 from ...rules.mirrors import check_level, check_options, copies_of, mirror_named
-from ...runtime.cluster_view import ClusterView
-from ...runtime.rights import ALTER, CLUSTER, DESCRIBE
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.permissions import ALTER, CLUSTER, DESCRIBE
 from ..core.lane_errors import MIRROR, Reply, as_kafka, checked
 from ..core.requests import AGAIN_S, LONGEST_S, Deadline, ask_applied, ask_controller, error_text, until_applied
 from ..port.connection import Exchange

@@ -9,7 +9,7 @@ from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...metadata.features import ours
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, ask_applied, ask_controller, error_text
 from ..port.connection import Exchange

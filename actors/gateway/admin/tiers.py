@@ -12,7 +12,7 @@ from logeion.wire import apis
 
 from ... import messages as m
 from ...lanes.lane import LaneError, socket_path
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ...storage.tier_report import TIERING_S, named, report
 from ..port.connection import Exchange
 from .tombstones import tombstone_warnings

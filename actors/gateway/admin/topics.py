@@ -15,7 +15,7 @@ from operator import attrgetter
 from logeion.wire import apis, errors
 
 from ... import messages as m
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import counted, paced
 from ..core.requests import Deadline, ask_in_pieces, check_count, error_text, until_a_broker, until_running
 from ..port.connection import Exchange

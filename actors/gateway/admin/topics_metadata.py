@@ -9,8 +9,8 @@ from logeion.wire.codec import encode_response_in_steps
 from ... import messages as m
 from ...metadata.image import PartitionChanged, Topic
 from ...rules.topic_names import INTERNAL_TOPICS, check_name
-from ...runtime.cluster_view import ClusterView
-from ...runtime.rights import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Rights
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, NOT_ASKED, TOPIC, Permissions
 from ..core.brokers import alive, controller_among, endpoints
 from ..core.pace import finished, in_order, paced
 from ..core.requests import Deadline, ask_in_pieces, check_count, most_named, until_a_broker, until_running
@@ -197,7 +197,7 @@ async def _hide_unreachable(topics: list[apis.MetadataResponseTopic], reachable:
 
 
 async def _answer(
-    cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int, rights: Rights, failed: dict[str, int]
+    cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int, rights: Permissions, failed: dict[str, int]
 ) -> apis.MetadataResponseTopic:
     topic = _find(cluster, asked, version)
     by_id = asked.topic_id != apis.ZERO_UUID
@@ -219,7 +219,7 @@ def _find(cluster: ClusterView, asked: apis.MetadataRequestTopic, version: int) 
     return cluster.image.topic(asked.name) if asked.name is not None else None
 
 
-async def _visible(cluster: ClusterView, rights: Rights) -> list[Topic]:
+async def _visible(cluster: ClusterView, rights: Permissions) -> list[Topic]:
     """The topics that the client may describe, sorted by name."""
     topics = [
         topic

@@ -9,7 +9,7 @@ from logeion.wire.quick_fetch import Fetched, FetchedPartition
 from logeion.wire.quick_produce import Produce, ProducedBatch
 
 from ...metadata.image import PartitionChanged
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 
 # What has room for a partition's leader, and for the addresses of leaders.
 Result = ProducedBatch | FetchedPartition | apis.ShareFetchPartitionData | apis.ShareAcknowledgePartitionData

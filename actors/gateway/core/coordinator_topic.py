@@ -15,7 +15,7 @@ from .requests import Deadline, ask_controller, until_applied, until_running
 
 if TYPE_CHECKING:
     from ...metadata.image import Key, Topic
-    from ...runtime.cluster_view import ClusterView
+    from ...runtime.cluster.cluster_view import ClusterView
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -12,7 +12,7 @@ from logeion.wire import errors
 
 from ... import messages as m
 from ...lanes.lane import LaneError
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.config import Config
 from .lane_errors import CONTROLLER, as_kafka, checked
 from .pace import paced

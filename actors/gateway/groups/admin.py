@@ -8,7 +8,7 @@ from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
 
 from ... import messages as m
-from ...runtime.rights import GROUP, NOT_ASKED
+from ...runtime.cluster.permissions import GROUP, NOT_ASKED
 from ..core.pace import paced
 from ..core.requests import Deadline, each, each_once
 from ..port.connection import Exchange

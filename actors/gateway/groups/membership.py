@@ -11,7 +11,7 @@ import logging
 from logeion.wire import apis, errors
 
 from ... import messages as m
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import most_named
 from ..port.connection import Connection, Exchange

@@ -11,7 +11,7 @@ from logeion.wire.copies import CLIENT_ID, MARK, RESTORE
 
 from ... import messages as m
 from ...metadata.image import Topic
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, most_named
 from ..port.connection import Exchange

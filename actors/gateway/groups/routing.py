@@ -24,14 +24,14 @@ from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout, RefusedError, socket_path
 from ...lanes.pool import LanePool
 from ...rules.offsets_topic import OFFSETS_TOPIC, coordinator_socket, index_socket
-from ...runtime.waiters import Waiters
+from ...runtime.cluster.waiters import Waiters
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
 from ..core.requests import Deadline, each
 
 if TYPE_CHECKING:
     from ...metadata.image import Key
-    from ...runtime.cluster_view import ClusterView
+    from ...runtime.cluster.cluster_view import ClusterView
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -8,7 +8,7 @@ from logeion.wire.codec import RequestHeader
 from ...lanes.lane import introduction
 from ...lanes.taps import taps
 from ...lanes.traces import TEXT_MAX
-from ...settings.config import show_address
+from ...settings.addresses import show_address
 
 
 def trace_client(kind: str, peer: tuple[str, int], header: RequestHeader, size: int) -> None:

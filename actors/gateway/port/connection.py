@@ -38,8 +38,8 @@ from ...lanes.buffers import FrameOwner
 from ...lanes.stream import LARGE, Frame, FrameError
 from ...lanes.taps import taps
 from ...lanes.tasks import spawn
-from ...runtime.cluster_view import ClusterView
-from ...runtime.rights import EVERYTHING, Rights
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.permissions import EVERYTHING, Permissions
 from ...settings.listeners import ANONYMOUS, Listener
 from ..core.pace import SMALL, begin_pace, finished
 from .client_trace import trace_client
@@ -211,7 +211,9 @@ class Connection(Responder):
         self.listener: Listener = cluster.config.listeners.at(self.local[1])
         # The authenticated user, as ACLs name it. It is the same for the connection's whole life.
         self.principal: str = principal
-        self.rights: Rights = EVERYTHING if cluster.access is None else Rights(cluster.access, principal, peer[0])
+        self.rights: Permissions = (
+            EVERYTHING if cluster.access is None else Permissions(cluster.access, principal, peer[0])
+        )
         # The SASL session, if the client must renew it.
         self.sasl: SaslSession | None = sasl
         self.client_id: str | None = None

@@ -17,7 +17,7 @@ from ...component import Component
 from ...lanes.acceptor import Acceptor
 from ...lanes.lane import socket_path
 from ...lanes.new_connection import NewConnection
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 
 GREETING_MAX, GREETING_S = 8_192, 5.0
 

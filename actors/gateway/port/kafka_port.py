@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING
 from ...component import Component
 from ...lanes.acceptor import ACCEPTS, accept_tcp
 from ...messages import ConsoleClient
-from ...runtime.log_limit import LogLimit
-from ...runtime.rights import EVERYTHING
-from ...settings.config import show_address
+from ...runtime.cluster.permissions import EVERYTHING
+from ...runtime.output.log_limit import LogLimit
+from ...settings.addresses import show_address
 from ...settings.listeners import ANONYMOUS, Listener
 from ...settings.resources import ip_of, limits_by_address
 from ..core.open_files import file_shares

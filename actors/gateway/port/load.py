@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from ...lanes.intake import intake
-from ...runtime.limit_reports import LimitReports
+from ...runtime.cluster.limit_reports import LimitReports
 from ...settings.memory import SETTING
 
 

@@ -19,7 +19,7 @@ from ... import messages as m
 from ...component import Component, handles
 from ...lanes.kept_lane import KeptLane
 from ...lanes.lane import Lane, LaneError, LaneListener, socket_path
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from .quotas import Buckets
 
 # The names of counts. The connections of one address are counted under that address.

@@ -15,7 +15,7 @@ from logeion.wire.errors import IllegalSaslStateError, SaslAuthenticationFailedE
 from logeion.wire.scram import ScramServer
 
 if TYPE_CHECKING:
-    from ...runtime.cluster_view import ClusterView
+    from ...runtime.cluster.cluster_view import ClusterView
     from ...settings.listeners import Listener
     from .identities import Identities
     from .passwords import Account

@@ -17,7 +17,7 @@ from logeion.wire.apis import APIS
 from logeion.wire.codec import RequestHeader
 
 from ...messages import BLOCKED_S
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from .node_limits import NodeLimits
 from .quotas import BURST_S, FETCH_RATE, PRODUCE_RATE, REQUEST_TIME, Bucket
 

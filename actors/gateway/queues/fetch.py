@@ -23,7 +23,7 @@ from logeion.wire.reasons import REQUEST_REASONS_MAX, bounded
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError, LaneTimeout
 from ...metadata.image import Key
-from ...runtime.rights import GROUP, READ
+from ...runtime.cluster.permissions import GROUP, READ
 from ..core.brokers import tell_leader
 from ..core.lane_errors import QUEUE, as_kafka
 from ..core.pace import SMALL, paced

@@ -23,9 +23,9 @@ from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...metadata.image import Key
 from ...rules.queues_topic import queue_socket
-from ...runtime.cluster_view import ClusterView
-from ...runtime.leader_lanes import UNANSWERED_MAX, Route, dial_leader
-from ...runtime.log_limit import LogLimit
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.leader_lanes import UNANSWERED_MAX, Route, dial_leader
+from ...runtime.output.log_limit import LogLimit
 from ..core.requests import Deadline
 
 log: logging.Logger = logging.getLogger(__name__)

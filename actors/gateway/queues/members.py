@@ -6,8 +6,8 @@ from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
 from ... import messages as m
-from ...runtime.cluster_view import ClusterView
-from ...runtime.rights import GROUP, NOT_ASKED
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.permissions import GROUP, NOT_ASKED
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
 from ..groups.admin import SHARE, TIMEOUT_S, described_assignment, description

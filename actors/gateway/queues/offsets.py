@@ -12,7 +12,7 @@ from logeion.wire.errors import KafkaError
 
 from ... import messages as m
 from ...metadata.image import Key, Topic
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text, most_named
 from ..groups.admin import SHARE, TIMEOUT_S, description

@@ -16,8 +16,8 @@ from ...lanes.lane import LaneClosed, LaneError
 from ...metadata.features import DEAD_LETTERS, SHARE_VERSION
 from ...rules.offsets_topic import partition_of
 from ...rules.queues_topic import QUEUES_CONFIGS, QUEUES_TOPIC, store_socket
-from ...runtime.cluster_view import ClusterView
-from ...runtime.leader_lanes import LeaderLanes
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.leader_lanes import LeaderLanes
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, GATEWAY, as_kafka, checked
 from ..core.requests import Deadline

@@ -10,7 +10,7 @@ from logeion.wire.errors import KafkaError
 from ... import messages as m
 from ...metadata.image import Key
 from ...rules.queue_settings import QueueSettings
-from ...runtime.rights import READ, TOPIC, WRITE, Rights
+from ...runtime.cluster.permissions import READ, TOPIC, WRITE, Permissions
 from ..port.connection import Connection
 from .links import QueueLink, QueueLinks
 from .sessions import PARTITIONS_MAX, ShareSession
@@ -35,11 +35,11 @@ class Worker:
         # Also the links of forgotten partitions, because the member may still have locks there.
         self._links: dict[Key, QueueLink] = {}
         self._configs: Mapping[str, str] = {}
-        self._rights = Rights()
+        self._rights = Permissions()
         self._version = -1
         self._partitions = session.partitions
 
-    def follow(self, rights: Rights) -> None:
+    def follow(self, rights: Permissions) -> None:
         """Adapt to the newest metadata, to the session's partitions, and to the rights of the request's client."""
         image, partitions = self._cluster.image, self.session.partitions
         if self._version == image.version and self._partitions is partitions and self._rights is rights:

@@ -6,7 +6,7 @@ from logeion.wire import apis
 from logeion.wire.errors import KafkaError
 
 from ...messages import ListProducers, ProducersListed
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each_once, error_text
 from ..port.connection import Exchange

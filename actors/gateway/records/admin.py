@@ -10,7 +10,7 @@ from logeion.wire import apis, errors
 
 from ... import messages as m
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange

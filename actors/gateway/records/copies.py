@@ -9,7 +9,7 @@ from logeion.wire import apis, errors
 from logeion.wire.copies import MIRROR_VERSION
 
 from ... import messages as m
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.requests import Deadline, each, error_text
 from ..port.connection import Exchange
 from .leader_requests import ask_partition

@@ -33,9 +33,9 @@ from logeion.wire.quick_fetch import (
 from ...lanes.tasks import spawn
 from ...messages import Advanced
 from ...metadata.image import Key
-from ...runtime.cluster_view import ClusterView
-from ...runtime.confirmation import PROMPT_S
-from ...runtime.rights import READ, TOPIC
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.confirmation import PROMPT_S
+from ...runtime.cluster.permissions import READ, TOPIC
 from ...storage.remote_view import RemoteReadError
 from ..core.brokers import tell_leader
 from ..core.pace import SMALL, begin_pace, finished, paced

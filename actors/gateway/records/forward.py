@@ -19,8 +19,8 @@ from ...lanes.pool import LanePool
 from ...lanes.stream import Frame
 from ...messages import AnyMessage, VerifyTransaction, leader_socket
 from ...metadata.image import BrokerRegistered, Key
-from ...runtime.cluster_view import ClusterView
-from ...runtime.leader_lanes import Route, dial_leader
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.leader_lanes import Route, dial_leader
 
 log: logging.Logger = logging.getLogger(__name__)
 

@@ -6,7 +6,7 @@ from logeion.wire.errors import KafkaError
 
 from ...lanes.lane import Lane
 from ...metadata.image import Key
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 
 
 class LeaderLane:

@@ -11,7 +11,7 @@ from logeion.wire.errors import OffsetNotAvailableError, UnknownTopicOrPartition
 from ...lanes.lane import LaneError
 from ...messages import Message
 from ...metadata.image import PartitionChanged, Topic
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.lane_errors import PARTITION, Reply, as_kafka, checked
 from ..core.requests import Deadline
 from .partitions import Partitions

@@ -7,7 +7,7 @@ from logeion.wire import apis, errors
 
 from ...messages import FindOffset, OffsetFound
 from ...metadata.image import Topic
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange

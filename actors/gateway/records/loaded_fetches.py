@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from logeion.log.reading.view import ByteRange
 
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ...settings.memory import SETTING
 from ...storage.cold import ColdReads
 from ..port.connection import Connection, Exchange

@@ -14,8 +14,8 @@ from logeion.wire.errors import KafkaStorageError, NotLeaderOrFollowerError, Req
 from ...deadlines import Deadlines
 from ...messages import AnyMessage, DescribeLog, FindEpochEnd, FindOffset, Message
 from ...metadata.image import Key, Topic
-from ...runtime.cluster_view import ClusterView
-from ...runtime.pacer import Line
+from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.loop.pacer import Line
 from ...storage.cold import ColdReads
 from ..core.requests import most_named
 from ..port.turn_end import TurnEnd

@@ -15,7 +15,7 @@ from logeion.wire.apis import ProduceRequest
 from logeion.wire.batch import claims_transaction
 from logeion.wire.quick_produce import IDS_SINCE, Produce, ProducedBatch, ProducedTopic
 
-from ...runtime.rights import TOPIC, TRANSACTIONAL_ID, WRITE
+from ...runtime.cluster.permissions import TOPIC, TRANSACTIONAL_ID, WRITE
 from ..core.pace import paced
 from ..core.requests import Deadline
 from ..port.connection import Exchange

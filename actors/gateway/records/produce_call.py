@@ -17,7 +17,7 @@ from ...lanes.stream import Frame
 from ...messages import Appended, Message
 from ...metadata.image import Topic
 from ...rules.refused_batches import AGE_S, Producer, Refusals
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.brokers import tell_leader
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.requests import error_text

@@ -18,7 +18,7 @@ from logeion.wire.batch import stamped_copy
 
 from ...lanes.lane import LaneError, LaneTimeout
 from ...messages import WATCH_NOTICES, Advanced, Message, Watch
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ...storage.bell import BellReader, salt_of, slot_of, stamp_of
 from ...storage.leader_state import StateReader
 from ...storage.remote_view import RemoteReads, RemoteView

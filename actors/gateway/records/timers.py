@@ -6,7 +6,7 @@ from typing import Protocol
 
 from ...deadlines import Deadlines
 from ...lanes.alarm import Alarm
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from .wait_lists import WaitingFetch
 
 

@@ -10,7 +10,7 @@ from ... import messages as m
 from ...lanes.calls import setter
 from ...metadata.image import Key
 from ...rules.offsets_topic import OFFSETS_TOPIC
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline
 from ..groups.offsets import COMMIT_S, TIMEOUT_S, ValidOffsets

@@ -12,7 +12,7 @@ from logeion.wire.apis import InitProducerIdRequest, InitProducerIdResponse
 
 from ... import messages as m
 from ...rules.producer_ids import first_id
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.requests import Deadline, ask_through
 from ..port.connection import Exchange
 from .routing import Transactions

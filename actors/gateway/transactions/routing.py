@@ -19,13 +19,13 @@ from ...lanes.lane import LaneClosed, LaneError, OnReply
 from ...metadata.features import EPOCH_PER_TRANSACTION, TRANSACTION_VERSION
 from ...rules.offsets_topic import partition_of
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
-from ...runtime.leader_lanes import LeaderLanes
+from ...runtime.cluster.leader_lanes import LeaderLanes
 from ..core.coordinator_topic import CoordinatorTopic
 from ..core.lane_errors import COORDINATOR, as_kafka, checked
 from ..core.requests import Deadline
 
 if TYPE_CHECKING:
-    from ...runtime.cluster_view import ClusterView
+    from ...runtime.cluster.cluster_view import ClusterView
 
 Reply = TypeVar("Reply", bound=m.Message)
 Refusals = dict[m.NamedPartition, errors.KafkaError]

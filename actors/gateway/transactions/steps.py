@@ -8,7 +8,7 @@ from ... import messages as m
 from ...metadata.features import EPOCH_PER_TRANSACTION
 from ...rules.offsets_topic import partition_of
 from ...rules.transactions_topic import LAST_EPOCH, TRANSACTIONS_TOPIC
-from ...runtime.cluster_view import ClusterView
+from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..groups.routing import Groups

@@ -14,7 +14,7 @@ from logeion.console.routes import Call, HttpError, Reply
 from logeion.console.search import Whole, framed, may_match, parts_of
 from logeion.console.shapes import Search
 
-from ...runtime.rights import READ, TOPIC
+from ...runtime.cluster.permissions import READ, TOPIC
 from ..monitor.queries import LAST, Filter, Number
 from .kafka import Kafka
 from .offsets import partitions_of

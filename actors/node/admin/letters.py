@@ -16,7 +16,7 @@ from logeion.console.routes import Call, HttpError
 from logeion.console.search import unpack
 
 from ...rules.queue_settings import QueueSettings
-from ...runtime.rights import DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
+from ...runtime.cluster.permissions import DESCRIBE_CONFIGS, GROUP, READ, TOPIC, WRITE
 from ..monitor.queries import Limit, Query
 from .kafka import Body, Kafka, Name
 

@@ -14,7 +14,7 @@ from logeion.client.positions import TopicPartition
 from logeion.console.routes import Call, HttpError
 from logeion.wire.errors import UnknownMemberIdError
 
-from ...runtime.rights import DELETE, GROUP, READ, TOPIC
+from ...runtime.cluster.permissions import DELETE, GROUP, READ, TOPIC
 from ..monitor.queries import LAST, Number
 from .kafka import Body, Destroying, Kafka, Name, Partition
 

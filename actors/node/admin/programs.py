@@ -12,7 +12,7 @@ from logeion.console import jobs
 from logeion.console.job_topics import JobTopics
 from logeion.console.routes import Call, HttpError
 
-from ...runtime.rights import READ, TOPIC, WRITE
+from ...runtime.cluster.permissions import READ, TOPIC, WRITE
 from .kafka import Body, Kafka
 
 

@@ -14,7 +14,7 @@ from logeion.console.search import BATCH_BYTES_MAX, unpack
 from logeion.wire.records import Record
 
 from ... import messages as m
-from ...runtime.rights import READ, TOPIC, WRITE
+from ...runtime.cluster.permissions import READ, TOPIC, WRITE
 from ..monitor.queries import Number
 from .kafka import WITHIN_S, Body, Kafka, Name, Partition
 from .offsets import partitions_of

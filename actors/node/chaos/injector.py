@@ -17,8 +17,9 @@ from logeion.console.steering import HOST_VERBS, LASTING, Fault, Target
 from ... import messages as m
 from ...lanes.lane import LaneError
 from ...lanes.network_faults import cuts_hosts
-from ...runtime import node_faults, signals
-from ...runtime.debug_requests import crash
+from ...runtime import signals
+from ...runtime.faults import node_faults
+from ...runtime.faults.debug_requests import crash
 from ...runtime.shell import Shell
 from ..machine.machine import NodeMachine
 from ..monitor.inspector import Inspector

@@ -28,7 +28,7 @@ from ...kinds import kind_of
 from ...lanes.lane import Lane, LaneError, RefusedError
 from ...lanes.lookups import to_node
 from ...lanes.pool import LanePool
-from ...runtime import node_faults
+from ...runtime.faults import node_faults
 from ...runtime.shell import Shell
 from ..machine.state import NodeState
 from ..monitor.inspector import Inspector

@@ -13,7 +13,8 @@ from logeion.console.access import Guard, host_in
 from logeion.wire.errors import ConfigError
 
 from ...lanes.cluster_port import load_secret
-from ...settings.config import Config, is_any, parse_address, show_address
+from ...settings.addresses import is_any, parse_address, show_address
+from ...settings.config import Config
 
 log: logging.Logger = logging.getLogger(__name__)
 

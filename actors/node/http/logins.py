@@ -20,7 +20,7 @@ from logeion.wire import scram
 from logeion.wire.errors import ConfigError
 
 from ...gateway.port.passwords import Passwords
-from ...runtime.log_limit import LogLimit
+from ...runtime.output.log_limit import LogLimit
 from ...settings.config import Config
 from ..monitor.service import Monitor
 from ..monitor.user_rights import UserRights

@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING
 
 from ...lanes.bind import bind
-from ...settings.config import show_address
+from ...settings.addresses import show_address
 from .tls import HttpsAcceptor
 
 if TYPE_CHECKING:

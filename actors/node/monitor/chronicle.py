@@ -21,7 +21,7 @@ from ...metadata import image as md
 from ...metadata import safety
 from ...metadata.mirrors import MirrorChanged, MirrorDeleted, MirrorStop
 from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
-from ...runtime.recent import Recent
+from ...runtime.output.recent import Recent
 
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
 KEPT = 500

@@ -18,7 +18,7 @@ from logeion.console.view import ClusterRow, PartitionRow
 from ... import messages as m
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
-from ...runtime.rights import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, TOPIC, Rights
+from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, TOPIC, Permissions
 from ..machine.figures import cluster_row
 from .mirror_figures import describe_all, stops_in
 from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
@@ -107,7 +107,7 @@ class ClusterApi:
         healthy = healthy and not (cluster["tiering"] or cluster["mirror_stops"] or cluster["mirror_problems"])
         return {**cluster, **problems, "nodes": nodes, "healthy": healthy, "node": node_state.node, "at_ms": at_ms}
 
-    async def _described(self, rights: Rights) -> list[Topic]:
+    async def _described(self, rights: Permissions) -> list[Topic]:
         """The topics that these rights show."""
         topics = self._monitor.node_state.image.topics.values()
         if rights.access is None:
@@ -115,7 +115,7 @@ class ClusterApi:
         found = await mapped(lambda topic: topic if rights.allows(DESCRIBE, TOPIC, topic.name) else None, topics)
         return list(filter(None, found))
 
-    async def _part_of(self, cluster: ClusterRow, rights: Rights) -> ClusterRow:
+    async def _part_of(self, cluster: ClusterRow, rights: Permissions) -> ClusterRow:
         """The cluster as if it had only the topics that these rights show."""
         topics = await self._described(rights)
         names = {topic.name for topic in topics}
@@ -153,7 +153,7 @@ class ClusterApi:
         rows = await mapped(lambda row: _topic_row(row[4], row[3], logs, sizes), page)
         return {"total": len(ranks), "rows": rows, "at_ms": at_ms}
 
-    def _problem(self, topic: Topic, state: PartitionChanged, rights: Rights) -> str:
+    def _problem(self, topic: Topic, state: PartitionChanged, rights: Permissions) -> str:
         if state.leader < 0:
             return "offline"
         if len(state.isr) < len(state.replicas) - len(state.adding):

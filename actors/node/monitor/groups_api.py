@@ -19,7 +19,7 @@ from ...lanes.lane import LaneError
 from ...metadata.image import Key, MetadataImage
 from ...rules.consumer_protocol import read_assignment
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
-from ...runtime.rights import DESCRIBE, GROUP, TOPIC, Rights
+from ...runtime.cluster.permissions import DESCRIBE, GROUP, TOPIC, Permissions
 from .offset_samples import Offsets, lag
 from .queries import Listing, Named
 from .service import Monitor
@@ -60,10 +60,10 @@ class _Gathered:
     def __init__(self, offsets: Offsets, at_ms: int) -> None:
         self.offsets: Offsets = offsets
         self.at_ms: int = at_ms
-        self._views: dict[tuple[Rights, int], list[GroupRow]] = {}
+        self._views: dict[tuple[Permissions, int], list[GroupRow]] = {}
         self._building = asyncio.Lock()
 
-    async def rows(self, image: MetadataImage, rights: Rights) -> list[GroupRow]:
+    async def rows(self, image: MetadataImage, rights: Permissions) -> list[GroupRow]:
         """The rows that these rights show, built once. A change of the image, as of an ACL, counts at once."""
         key = (rights, 0 if rights.access is None else image.version)
         async with self._building:
@@ -171,7 +171,7 @@ class GroupsApi:
 
 
 def _group_row(
-    image: MetadataImage, logs: dict[Key, m.LogEnds], group: m.GroupPositions, rights: Rights
+    image: MetadataImage, logs: dict[Key, m.LogEnds], group: m.GroupPositions, rights: Permissions
 ) -> GroupRow | None:
     """The group as far as the rights show it; None if they hide it."""
     if not rights.allows(DESCRIBE, GROUP, group.group):

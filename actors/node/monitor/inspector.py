@@ -16,8 +16,8 @@ from logeion.console.view import ActorRow
 
 from ... import messages as m
 from ...lanes.lane import Lane, LaneClosed, LaneError
-from ...runtime.debug_requests import Asked
-from ...runtime.recent_log import SUMMARY_MAX, without_bytes
+from ...runtime.faults.debug_requests import Asked
+from ...runtime.output.recent_log import SUMMARY_MAX, without_bytes
 from ...runtime.shell import FAILURE, Shell
 from ..machine.companions import Companion
 from ..machine.local import Local

@@ -15,7 +15,7 @@ from logeion.console.time_slices import Recent
 from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
-from ...runtime.rights import READ, TOPIC
+from ...runtime.cluster.permissions import READ, TOPIC
 from .queries import Listing
 from .service import Monitor
 from .user_rights import UserRights

@@ -17,7 +17,7 @@ from logeion.console.view import Metric, Sample
 
 from ... import messages as m
 from ...kinds import KINDS, ActorId, kind_of
-from ...runtime.usage import usage
+from ...runtime.process.usage import usage
 from ...settings.config import Config
 from ...storage.sync_times import BOUNDS_S
 from .chronicle import GAPS, Chronicle

@@ -9,7 +9,7 @@ from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, next_turn
 from logeion.wire.mirrors import MirrorDescription
 
-from ...runtime.rights import CLUSTER, DESCRIBE
+from ...runtime.cluster.permissions import CLUSTER, DESCRIBE
 from .mirror_figures import STATES, counted, describe_all, lag_of, state_of
 from .queries import Listing, Named
 from .service import Monitor

@@ -13,7 +13,7 @@ from logeion.console.time_slices import Recent, mapped, next_turn
 from ... import messages as m
 from ...metadata.image import MetadataImage
 from ...rules.queue_settings import QueueSettings
-from ...runtime.rights import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Rights
+from ...runtime.cluster.permissions import DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, GROUP, READ, TOPIC, Permissions
 from .offset_samples import Backlogs
 from .queries import Listing, Named
 from .service import Monitor
@@ -54,7 +54,7 @@ class QueuesApi:
         backlogs = await self._monitor.offsets.backlogs()
         return backlogs, await self._rows_of(backlogs, EVERYTHING), at_ms
 
-    async def _rows_of(self, backlogs: Backlogs, rights: Rights) -> dict[str, QueueRow]:
+    async def _rows_of(self, backlogs: Backlogs, rights: Permissions) -> dict[str, QueueRow]:
         image = self._monitor.node_state.image
         entries: dict[str, list[m.QueueEntry]] = defaultdict(list, {group: [] for group in backlogs.members})
         await mapped(lambda entry: entries[entry.group].append(entry), backlogs.entries)
@@ -65,7 +65,7 @@ class QueuesApi:
         rows.sort(key=lambda row: (row.hidden, row.waiting is not None, -(row.waiting or 0), row.name))
         return {row.name: row for row in rows}
 
-    async def _seen(self, rights: Rights) -> tuple[Backlogs, dict[str, QueueRow], int]:
+    async def _seen(self, rights: Permissions) -> tuple[Backlogs, dict[str, QueueRow], int]:
         backlogs, rows, at_ms = await self._known.get()
         return backlogs, rows if rights.access is None else await self._rows_of(backlogs, rights), at_ms
 
@@ -103,12 +103,12 @@ class QueuesApi:
         return {**queue, "total": len(entries), "rows": partitions, "complete": backlogs.complete, "at_ms": at_ms}
 
 
-def _shown(image: MetadataImage, entries: list[m.QueueEntry], rights: Rights) -> list[m.QueueEntry]:
+def _shown(image: MetadataImage, entries: list[m.QueueEntry], rights: Permissions) -> list[m.QueueEntry]:
     known = (entry for entry in entries if entry.topic_id in image.topics)
     return [entry for entry in known if rights.allows(DESCRIBE, TOPIC, image.topics[entry.topic_id].name)]
 
 
-def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Rights) -> QueueRow:
+def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEntry], rights: Permissions) -> QueueRow:
     known, entries = sum(entry.topic_id in image.topics for entry in entries), _shown(image, entries, rights)
     topics = sorted({image.topics[entry.topic_id].name for entry in entries})
     if len(entries) < known:

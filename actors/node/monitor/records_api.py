@@ -16,7 +16,7 @@ from logeion.console.shapes import Found, Search
 from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.image import Topic
-from ...runtime.rights import READ, TOPIC
+from ...runtime.cluster.permissions import READ, TOPIC
 from .queries import LAST, Filter, Number, Query, topic_named
 from .schemas_api import SchemasApi
 from .service import Monitor

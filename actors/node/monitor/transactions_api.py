@@ -12,7 +12,7 @@ from logeion.console.time_slices import Recent, mapped, next_turn
 from ... import messages as m
 from ...metadata.image import Key, PartitionChanged
 from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
-from ...runtime.rights import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID
+from ...runtime.cluster.permissions import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID
 from ...settings.config import Config
 from .queries import Listing
 from .service import Monitor

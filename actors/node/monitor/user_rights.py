@@ -10,7 +10,7 @@ from logeion.console.routes import Call, HttpError
 from logeion.console.shapes import Event
 from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 
-from ...runtime.rights import (
+from ...runtime.cluster.permissions import (
     ALTER,
     ALTER_CONFIGS,
     CLUSTER,
@@ -24,7 +24,7 @@ from ...runtime.rights import (
     TOPIC,
     WRITE,
     Access,
-    Rights,
+    Permissions,
 )
 from ...settings import resources
 from ...settings.config import Config
@@ -60,18 +60,18 @@ class UserRights:
         self._state = state
         self._access = Access(config.acls, state.image.security, clock) if config.acls.enabled else None
 
-    def of(self, call: Call) -> Rights:
+    def of(self, call: Call) -> Permissions:
         """The caller's rights. No ACL limits a caller who is no user: the route's ``Need`` does."""
         return self._of(call.caller)
 
-    def _of(self, caller: Caller) -> Rights:
+    def _of(self, caller: Caller) -> Permissions:
         if not caller.user:
             return EVERYTHING
         if self._access is not None:
             self._access.follow(self._state.image.security)
-        return Rights(self._access, f"User:{caller.user}", caller.host)
+        return Permissions(self._access, f"User:{caller.user}", caller.host)
 
-    def need(self, call: Call, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> Rights:
+    def need(self, call: Call, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> Permissions:
         """The caller's rights, which must include this one. Raises ``HttpError``."""
         rights = self.of(call)
         if denial := rights.denial(operation, kind, name):
@@ -115,7 +115,7 @@ class UserRights:
         return [word for word, (need, right) in table.items() if need in caller.needs and allows(right, kind, name)]
 
 
-def sees_event(rights: Rights, event: Event) -> bool:
+def sees_event(rights: Permissions, event: Event) -> bool:
     """Whether a user could learn this at the Kafka port. An unknown kind of event is for no user.
 
     An act is shown to its own user, and to the users who may give themselves every right.

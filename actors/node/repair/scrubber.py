@@ -11,7 +11,7 @@ from logeion.log.formats import checkpoints, names
 from logeion.wire.errors import StorageError
 
 from ...metadata.image import Key
-from ...settings.config import ScrubSection
+from ...settings.sections import ScrubSection
 from ..machine.events import Damaged
 from .copies import Copies, Copy
 

@@ -9,7 +9,9 @@ import re
 import tempfile
 from pathlib import Path
 
-from logeion.actors.settings.config import Config, advertised, load, parse_address, show_address
+from logeion.actors.settings.addresses import advertised, parse_address, show_address
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.loading import load
 from logeion.addresses import canonical
 from logeion.cli.generate import layout
 from logeion.cli.generate.secured import CERTS, certify

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import click
 
-from logeion.actors.settings.config import is_any, show_address
+from logeion.actors.settings.addresses import is_any, show_address
 from logeion.addresses import canonical, is_host
 from logeion.cli.generate import layout
 from logeion.cli.generate.adding import add_host

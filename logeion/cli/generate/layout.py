@@ -11,7 +11,7 @@ from string import Template
 
 import click
 
-from logeion.actors.settings.config import show_address
+from logeion.actors.settings.addresses import show_address
 from logeion.addresses import ip_of
 from logeion.cli.kit.common import CliError, F, file_errors
 from logeion.cli.kit.paths import UserPath

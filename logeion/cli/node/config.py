@@ -24,7 +24,7 @@ def config() -> None:
 @output_option
 def show(origin: bool, file: Path | None, output: str) -> None:
     """Show all settings as a node would use them."""
-    from logeion.actors.settings.config import load
+    from logeion.actors.settings.loading import load
     from logeion.errors import ConfigError
 
     try:

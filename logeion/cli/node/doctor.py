@@ -12,7 +12,8 @@ import click
 import msgspec
 
 from logeion.actors.runtime.object_store import check_store
-from logeion.actors.settings.config import Config, load
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.loading import load
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
 from logeion.cli.kit.common import (
     OK,

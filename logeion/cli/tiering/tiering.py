@@ -163,7 +163,7 @@ def rebuild(topic: str, chosen: str | None, start: int, **where: Any) -> None:
 
 def _store(node_config: Path | None, url: str | None, endpoint: str | None) -> ObjectStore:
     from logeion.actors.runtime.object_store import open_store
-    from logeion.actors.settings.config import load
+    from logeion.actors.settings.loading import load
     from logeion.errors import ConfigError
 
     try:

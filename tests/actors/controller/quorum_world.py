@@ -26,7 +26,8 @@ from logeion.actors.metadata.features import SUPPORTED
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.runtime.specs import ActorSpec
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import ClusterSection, Config, ControllerSection, StorageSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection, ControllerSection, StorageSection
 from logeion.wire.errors import DuplicateVoterError, VoterNotFoundError
 from tests.harness import async_polling, waiting_clock
 from tests.harness.error_codes import Code

@@ -10,7 +10,7 @@ from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey,
 from logeion.actors.coordinator.step import Now
 from logeion.actors.coordinator.stored import Stored, assemble, pack, unpack
 from logeion.actors.messages import GroupPositions
-from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.sections import GroupsSection
 from logeion.log.steps import finish
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 

@@ -15,7 +15,7 @@ from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupRecord, decode, encode
 from logeion.actors.coordinator.step import Now, Step
 from logeion.actors.coordinator.stored import GroupStore, assemble
-from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.sections import GroupsSection
 from logeion.wire import errors
 
 TOPIC_ID = "0" * 31 + "1"

@@ -19,8 +19,8 @@ from logeion.actors.coordinator.stored import GroupStore
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import Appended, CommitOffsets, ConsumerHeartbeat, FetchOffsets, OffsetsFetched, OpenWriter
-from logeion.actors.runtime.pacer import Pacer
-from logeion.actors.settings.config import GroupsSection
+from logeion.actors.runtime.loop.pacer import Pacer
+from logeion.actors.settings.sections import GroupsSection
 from logeion.actors.storage import state_log
 from logeion.actors.storage.state_log import StateWriter
 from logeion.wire.batch import read_header

@@ -15,7 +15,7 @@ from logeion.actors.coordinator.kafka_schemas import read_key
 from logeion.actors.coordinator.step import Now
 from logeion.actors.coordinator.stored import UNREADABLE, GroupStore, Stored, assemble, is_msgpack
 from logeion.actors.messages import FetchOffsets, GroupProtocol, TopicPartitions
-from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.sections import GroupsSection
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.log.steps import finish

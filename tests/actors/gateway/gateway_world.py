@@ -17,8 +17,9 @@ from logeion.actors.gateway.transactions.producer_ids import ProducerIds
 from logeion.actors.gateway.transactions.routing import Transactions
 from logeion.actors.lanes.lane import RefusedError
 from logeion.actors.metadata import image as md
-from logeion.actors.runtime.rights import EVERYTHING
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.runtime.cluster.permissions import EVERYTHING
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import NodeSection
 from logeion.wire.apis import Struct
 from tests.actors.wire_oracle import answered, received
 from tests.harness.metadata_records import broker_record, partition_record

@@ -19,7 +19,8 @@ from logeion.actors.messages import Hello, PartitionRunning, leader_socket
 from logeion.actors.metadata.image import MetadataRecord, TopicCreated
 from logeion.actors.partition.leader import LeaderService
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import AclsSection, Config, NodeSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import AclsSection, NodeSection
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.log import Log

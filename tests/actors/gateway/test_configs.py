@@ -12,8 +12,9 @@ from logeion.actors.gateway.admin.configs import (
     list_config_resources,
 )
 from logeion.actors.metadata.image import ConfigChanged
-from logeion.actors.settings.config import Config, StorageSection
+from logeion.actors.settings.config import Config
 from logeion.actors.settings.resources import BROKER_CONFIGS
+from logeion.actors.settings.sections import StorageSection
 from logeion.log.config import RARE_CONFIGS, TOPIC_CONFIGS
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World

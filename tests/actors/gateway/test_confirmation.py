@@ -10,7 +10,8 @@ from logeion.actors import messages as m
 from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.records.list_offsets import list_offsets
 from logeion.actors.gateway.state import GatewayState
-from logeion.actors.settings.config import ClusterSection, Config, ControllerSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection, ControllerSection
 from logeion.wire.apis import ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, World, partition
 from tests.actors.gateway.test_fetch import OUT_OF_RANGE, Leader, fetching, state

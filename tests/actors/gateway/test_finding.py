@@ -15,7 +15,8 @@ from logeion.actors.gateway.core.requests import Deadline
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import LaneClosed, RefusedError
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
-from logeion.actors.settings.config import ClusterSection, Config
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection
 from logeion.wire.errors import CoordinatorNotAvailableError
 from tests.actors.gateway.gateway_world import INTERNAL, RECORDS, partition
 

@@ -23,7 +23,8 @@ from logeion.actors.lanes.cluster_port import HostPort
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.messages import Advanced, AnyMessage, Append, Appended, Hello, PartitionRunning, Refused, Watch
 from logeion.actors.metadata.image import BrokerChanged
-from logeion.actors.settings.config import ClusterSection, Config, GatewaySection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection, GatewaySection
 from logeion.wire import apis
 from logeion.wire.batch import read_header
 from logeion.wire.codec import decode_response, encode_request

@@ -22,7 +22,7 @@ from logeion.actors.gateway.groups.admin import (
 )
 from logeion.actors.gateway.groups.offsets import offset_commit, offset_delete, offset_fetch
 from logeion.actors.lanes.lane import LaneTimeout
-from logeion.actors.settings.config import GroupsSection
+from logeion.actors.settings.sections import GroupsSection
 from logeion.wire import apis, errors
 from tests.actors.gateway.gateway_world import INTERNAL, ORDERS, World
 from tests.harness.error_codes import Code

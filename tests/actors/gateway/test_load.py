@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from logeion.actors.gateway.port.load import Load
 from logeion.actors.lanes.buffers import Frame
 from logeion.actors.lanes.intake import intake
-from logeion.actors.settings.config import LimitsSection
+from logeion.actors.settings.sections import LimitsSection
 from tests.actors.gateway.gateway_world import ORDERS
 from tests.actors.gateway.test_poisoned_buffers import IN_FLIGHT, Node, contents, request
 from tests.harness.async_polling import until

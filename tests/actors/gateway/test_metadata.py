@@ -10,7 +10,8 @@ from logeion.actors import messages as m
 from logeion.actors.gateway.admin.metadata_cache import ENTRIES, MetadataCache
 from logeion.actors.gateway.admin.topics_metadata import describe_topic_partitions, metadata
 from logeion.actors.metadata.image import BrokerChanged, TopicCreated
-from logeion.actors.settings.config import Config, TopicsSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import TopicsSection
 from logeion.wire import apis
 from logeion.wire.codec import RequestHeader, encode_response
 from tests.actors.gateway.gateway_world import ORDERS, World, partition

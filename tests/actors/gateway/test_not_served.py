@@ -12,7 +12,7 @@ from logeion.actors.gateway.access import acls
 from logeion.actors.gateway.admin.cluster import alter_replica_log_dirs
 from logeion.actors.gateway.port import reauthentication, telemetry
 from logeion.actors.gateway.port.wrong_protocol import HTTP, PROXY, TLS, recognise
-from logeion.actors.runtime.log_limit import LogLimit
+from logeion.actors.runtime.output.log_limit import LogLimit
 from logeion.wire import apis
 from tests.actors.gateway.gateway_world import World
 from tests.harness.error_codes import Code

@@ -16,8 +16,9 @@ from logeion.actors import messages as m
 from logeion.actors.gateway.core import pace, requests
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes.lane import RefusedError
-from logeion.actors.runtime.rights import Rights
-from logeion.actors.settings.config import AclsSection, Config
+from logeion.actors.runtime.cluster.permissions import Permissions
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import AclsSection
 from logeion.wire.apis import APIS, Api, FetchPartition, FetchRequest, FetchTopic
 from logeion.wire.codec import RequestHeader
 from logeion.wire.errors import FetchSessionIdNotFoundError, NotCoordinatorError
@@ -74,7 +75,7 @@ def test_no_turn_has_a_line_for_each_element(
 
         gateway.groups.home = gateway.groups.ask_all = elsewhere
         client, header = Client(), RequestHeader(api.key, version_of(api), 1, "c", 0)
-        client.rights = Rights(gateway.cluster.access, "User:u", client.peer[0])
+        client.rights = Permissions(gateway.cluster.access, "User:u", client.peer[0])
         exchange = SimpleNamespace(connection=client, header=header)
         return await longest_turn(gateway.clients.handlers[api.key](exchange, filled(api, path, ELEMENTS)))
 

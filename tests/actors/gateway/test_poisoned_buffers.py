@@ -21,7 +21,8 @@ from logeion.actors.lanes.buffers import Pool, pool
 from logeion.actors.lanes.lane import introduce, socket_path
 from logeion.actors.messages import Hello, PartitionRunning
 from logeion.actors.partition.leader import LeaderService
-from logeion.actors.settings.config import Config, GatewaySection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import GatewaySection
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.apis import PartitionProduceData, ProduceRequest, TopicProduceData

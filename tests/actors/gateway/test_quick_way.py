@@ -15,7 +15,7 @@ import pytest
 from logeion.actors.gateway.port.connection import Connection, Direct
 from logeion.actors.metadata.image import TopicCreated, TopicDeleted
 from logeion.actors.metadata.security import Acl, AclChanged, QuotaChanged
-from logeion.actors.settings.config import AclsSection
+from logeion.actors.settings.sections import AclsSection
 from logeion.wire import apis
 from logeion.wire.acls import Operation, PatternType, Permission, ResourceType
 from logeion.wire.codec import decode_response, encode_request

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.metadata.image import Key, MetadataRecord, TopicCreated, TopicDeleted
-from logeion.actors.runtime.waiters import Waiters
+from logeion.actors.runtime.cluster.waiters import Waiters
 from logeion.actors.settings.config import Config
 from tests.actors.gateway.gateway_world import partition
 from tests.harness.operations import operations

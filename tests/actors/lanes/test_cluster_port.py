@@ -22,7 +22,8 @@ from logeion.actors.lanes.handover import WELCOME_MAX, connect_inbox
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneError, LaneListener, LaneTimeout
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Hello, Message, Ping, Pong, StateChanged
-from logeion.actors.settings.config import ClusterSection, Config
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import ClusterSection
 from logeion.wire.buffers import Buffer
 from logeion.wire.errors import ConfigError
 from tests.actors.lanes.hosts import dial_host

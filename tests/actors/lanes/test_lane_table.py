@@ -22,7 +22,7 @@ from logeion.actors.lanes.lane import (
 from logeion.actors.lanes.lane_table import LaneTable
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, Ping, Pong, StateChanged
-from logeion.actors.runtime.actor_loop import ActorLoop, current_actor
+from logeion.actors.runtime.loop.actor_loop import ActorLoop, current_actor
 from tests.actors.lanes.lane_table_world import Actor, World, hello, run, run_by, until
 
 

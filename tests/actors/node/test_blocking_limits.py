@@ -8,7 +8,7 @@ import pytest
 
 from logeion.actors import messages as m
 from logeion.actors.node.monitor.blocking_limits import BlockingLimits
-from logeion.actors.runtime.limit_reports import LimitReports
+from logeion.actors.runtime.cluster.limit_reports import LimitReports
 from logeion.actors.settings.memory import MIB, MemoryBudget
 
 

@@ -17,8 +17,8 @@ from logeion.actors import messages as m
 from logeion.actors.lanes.lane import Lane, RefusedError, dial, introduce
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.partition.leader import LeaderService
+from logeion.actors.runtime.loop.turns import new_loop
 from logeion.actors.runtime.system import System
-from logeion.actors.runtime.turns import new_loop
 from logeion.log.cleaner.compaction import is_due
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files

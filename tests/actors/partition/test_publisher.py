@@ -14,7 +14,8 @@ import pytest
 
 from logeion.actors.messages import Hello, Message, WatchEnded
 from logeion.actors.partition.publisher import NOTICES, Publisher
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import NodeSection
 from logeion.actors.storage.bell import BellReader, slot_of
 from logeion.actors.storage.leader_state import StateReader, decode
 from logeion.log.disk.files import Files

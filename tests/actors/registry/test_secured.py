@@ -14,7 +14,8 @@ import pytest
 import logeion
 from logeion import Acl
 from logeion.actors.gateway.port.sasl_session import REFUSAL_DELAY_S
-from logeion.actors.settings.config import Config, load
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.loading import load
 from logeion.actors.tree.claim import StartError
 from logeion.actors.tree.options import check_guarded
 from logeion.testing import Broker, broker

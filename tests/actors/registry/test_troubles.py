@@ -17,8 +17,8 @@ from logeion.actors.registry.errors import Code, RegistryError
 from logeion.actors.registry.replica import Replica
 from logeion.actors.registry.store import Store
 from logeion.actors.registry.validation import Validation
-from logeion.actors.runtime.rights import EVERYTHING
-from logeion.actors.settings.config import load
+from logeion.actors.runtime.cluster.permissions import EVERYTHING
+from logeion.actors.settings.loading import load
 from logeion.certificates import Authority
 from logeion.log.config import RECORD_NAME
 from logeion.schemas.protobuf import compiler

@@ -12,7 +12,7 @@ from logeion.actors import messages as m
 from logeion.actors.registry.changes import SetMode
 from logeion.actors.registry.errors import Code
 from logeion.actors.registry.sessions import Writer
-from logeion.actors.runtime.leader_lanes import Route
+from logeion.actors.runtime.cluster.leader_lanes import Route
 
 
 def test_nothing_is_appended_if_the_topic_loses_its_compaction_while_the_writer_catches_up(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from logeion.actors.messages import AlterPartition, Append, Appended, Hello, Par
 from logeion.actors.partition.leader import LeaderService, OnAltered
 from logeion.actors.replica.follower import FollowerService
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import ReplicaSection
+from logeion.actors.settings.sections import ReplicaSection
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
 from logeion.wire.batch import iter_headers

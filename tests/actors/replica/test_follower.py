@@ -11,7 +11,7 @@ import pytest
 
 from logeion.actors.lanes.lane import RefusedError, dial
 from logeion.actors.messages import DescribeLog, LogDescribed, Ping, Pong, TrimLog
-from logeion.actors.settings.config import ReplicaSection
+from logeion.actors.settings.sections import ReplicaSection
 from logeion.log.disk.files import Files
 from logeion.wire.errors import StorageError
 from tests.actors.replica.replica_world import World, batch, running

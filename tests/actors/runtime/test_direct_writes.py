@@ -6,8 +6,8 @@ from unittest import mock
 
 import pytest
 
-from logeion.actors.runtime.host_faults import HostFaults
-from logeion.actors.runtime.large_files import LargeFiles
+from logeion.actors.runtime.faults.host_faults import HostFaults
+from logeion.actors.runtime.files.large_files import LargeFiles
 from logeion.console.steering import Fault
 from logeion.wire.errors import StorageError
 from tests.log.world import append, open_log, records_of

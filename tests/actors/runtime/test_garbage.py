@@ -15,8 +15,8 @@ from logeion.actors.lanes.lane import dial, introduce, socket_path
 from logeion.actors.messages import Hello, leader_socket
 from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.replica.actor import ReplicaShell
-from logeion.actors.runtime import garbage
-from logeion.actors.runtime.garbage import BLOCKS_MIN, GarbageCollector
+from logeion.actors.runtime.process import garbage
+from logeion.actors.runtime.process.garbage import BLOCKS_MIN, GarbageCollector
 from logeion.actors.runtime.resident import Resident
 from logeion.actors.runtime.shell import shell_class
 from logeion.actors.runtime.specs import FollowerSpec

@@ -6,8 +6,8 @@ import threading
 
 import pytest
 
-from logeion.actors.runtime.large_files import LARGE_BYTES
-from logeion.actors.runtime.own_files import OwnFiles
+from logeion.actors.runtime.files.large_files import LARGE_BYTES
+from logeion.actors.runtime.files.own_files import OwnFiles
 
 
 @pytest.mark.parametrize("last", ["name", "descriptor"])

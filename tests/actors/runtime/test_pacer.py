@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from logeion.actors.messages import Hello
-from logeion.actors.runtime.actor_loop import ActorLoop
-from logeion.actors.runtime.pacer import BEHIND_MAX, TURN_S, Line
+from logeion.actors.runtime.loop.actor_loop import ActorLoop
+from logeion.actors.runtime.loop.pacer import BEHIND_MAX, TURN_S, Line
 from logeion.actors.runtime.system import System
 from logeion.log.steps import Claim, Steps, aside
 from tests.actors.partition.test_leader import running

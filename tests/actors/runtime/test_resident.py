@@ -24,13 +24,13 @@ from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import Hello
 from logeion.actors.messages.exit_codes import EXIT_CRASH, EXIT_STORAGE
 from logeion.actors.runtime import resident as resident_module
-from logeion.actors.runtime.own_files import OwnFiles
-from logeion.actors.runtime.pacer import Pacer
+from logeion.actors.runtime.files.own_files import OwnFiles
+from logeion.actors.runtime.loop.pacer import Pacer
+from logeion.actors.runtime.loop.shared_threads import SharedThreads
+from logeion.actors.runtime.output.log_format import formatter
 from logeion.actors.runtime.resident import KILLED, Resident
-from logeion.actors.runtime.shared_threads import SharedThreads
 from logeion.actors.runtime.shell import Shell
 from logeion.actors.runtime.system import System
-from logeion.actors.runtime.thespian_traps import formatter
 from logeion.actors.storage.shared_syncs import SharedSyncs
 from logeion.actors.storage.shell import LogShell
 from logeion.actors.storage.syncer import LogSyncer

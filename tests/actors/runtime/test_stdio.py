@@ -17,8 +17,8 @@ from pathlib import Path
 
 import pytest
 
-from logeion.actors.runtime import journald, stdio
-from logeion.actors.runtime.stdio import Outlet, put
+from logeion.actors.runtime.output import journald, stdio
+from logeion.actors.runtime.output.stdio import Outlet, put
 from logeion.host import linux, portable
 from tests.harness.polling import until
 
@@ -189,12 +189,12 @@ def test_another_socket_is_not_taken_for_the_journal(monkeypatch: pytest.MonkeyP
 PROGRAM = """
 import os, sys
 from types import SimpleNamespace
-from logeion.actors.runtime import stdio
-from logeion.actors.runtime.thespian_traps import own_logging
+from logeion.actors.runtime.output import stdio
+from logeion.actors.runtime.output.log_format import set_up_logging
 import logging
 stdio.install()
 opened = os.open("/dev/null", os.O_RDONLY)
-own_logging(SimpleNamespace(level="info", format=sys.argv[1]), "me")
+set_up_logging(SimpleNamespace(level="info", format=sys.argv[1]), "me")
 print("to stdout \\u03bb")
 logging.getLogger("x").warning("to stderr \\u03bb")
 os._exit(opened)

@@ -16,8 +16,8 @@ import pytest
 from logeion.actors.lanes import lane
 from logeion.actors.lanes.lane import pack
 from logeion.actors.messages import ActorExited, ActorsListed, AnyMessage, Hello, ListActors, Ping, StopActor
-from logeion.actors.runtime import supervisor_lane
-from logeion.actors.runtime.supervisor_lane import NodeEnd, SupervisorEnd
+from logeion.actors.runtime.process import supervisor_lane
+from logeion.actors.runtime.process.supervisor_lane import NodeEnd, SupervisorEnd
 
 
 @pytest.fixture(autouse=True)

@@ -12,7 +12,7 @@ from logeion.actors.lanes.lane import Lane, dial, introduce, socket_path
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.messages import AnyMessage, DescribeLog, Hello, Ping, Pong
 from logeion.actors.runtime import resident
-from logeion.actors.runtime.actor_scope import ignore
+from logeion.actors.runtime.loop.actor_scope import ignore
 from tests.actors.runtime.test_resident import House, Quiet
 
 pytestmark = pytest.mark.anyio

@@ -26,7 +26,8 @@ import thespian.system.utilis as utilis
 from thespian.actors import ActorAddress, ActorExitRequest
 
 from logeion.actors.messages.exit_codes import EXIT_ORPHAN
-from logeion.actors.runtime import seal, thespian_traps
+from logeion.actors.runtime.output import log_format
+from logeion.actors.runtime.process import seal, thespian_traps
 
 
 def source(thing: Any) -> str:
@@ -70,7 +71,7 @@ def test_the_transport_waits_without_a_free_descriptor_and_still_finds_a_closed_
     assert "selectors.DefaultSelector()" in source(tcp.TCPTransport._runWithExpiry)
     program = """
 import os, resource
-from logeion.actors.runtime.thespian_traps import install, tcp
+from logeion.actors.runtime.process.thespian_traps import install, tcp
 install(1)
 reader, _ = os.pipe()
 resource.setrlimit(resource.RLIMIT_NOFILE, (3, 3))
@@ -102,7 +103,7 @@ def test_importing_thespian_asks_no_resolver() -> None:
         "import socket\n"
         "def asked(*a, **k): raise SystemExit('asked')\n"
         "socket.getfqdn = socket.gethostname = socket.getaddrinfo = asked\n"
-        "import logeion.actors.runtime.thespian_traps\n"
+        "import logeion.actors.runtime.process.thespian_traps\n"
         "assert socket.getfqdn is asked\n"
     )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, timeout=30)
@@ -192,7 +193,7 @@ def test_a_forked_process_keeps_only_what_it_should() -> None:
 
 def test_own_logging_returns_to_the_loggers_of_our_modules() -> None:
     """Thespian replaces the root and the manager; loggers made before that hang below the old root."""
-    from logeion.actors.settings.config import LogSection
+    from logeion.actors.settings.sections import LogSection
 
     old_root, old_manager, old_handlers, old_level = (
         logging.root, logging.Logger.manager, list(logging.root.handlers), logging.root.level,
@@ -201,7 +202,7 @@ def test_own_logging_returns_to_the_loggers_of_our_modules() -> None:
     try:
         logging.root = logging.Logger.root = logging.RootLogger(logging.WARNING)
         logging.Logger.manager = logging.Manager(logging.root)
-        thespian_traps.own_logging(LogSection(), "test/1")
+        log_format.set_up_logging(LogSection(), "test/1")
         out = io.StringIO()
         (handler,) = old_root.handlers
         assert isinstance(handler, logging.StreamHandler)

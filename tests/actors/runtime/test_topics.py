@@ -17,9 +17,9 @@ from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.lanes.scopes import running
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.runtime import shared_metadata as module
+from logeion.actors.runtime.cluster.topics import Topics
 from logeion.actors.runtime.shell import Shell
 from logeion.actors.runtime.system import System
-from logeion.actors.runtime.topics import Topics
 from logeion.actors.tree.worker import WorkerShell
 from tests.actors.gateway.gateway_world import RECORDS
 from tests.actors.tree.test_worker import start, worker_in

@@ -11,7 +11,7 @@ import weakref
 import pytest
 
 from logeion.actors.lanes.turn_ends import at_turn_end
-from logeion.actors.runtime.turns import new_loop
+from logeion.actors.runtime.loop.turns import new_loop
 
 
 @pytest.fixture(params=[selectors.DefaultSelector, selectors.PollSelector])

@@ -10,9 +10,10 @@ from unittest.mock import Mock
 import pytest
 
 from logeion import host
-from logeion.actors.runtime import reserve
+from logeion.actors.runtime.files import reserve
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import Config, NodeSection, StorageSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import NodeSection, StorageSection
 from logeion.actors.storage.compaction import Compaction
 from logeion.actors.storage.disk_jobs import DiskJobs
 from logeion.actors.storage.room import PLENTY, PLENTY_S, Room

@@ -12,7 +12,7 @@ from logeion.actors.lanes.lane import Lane, LaneListener, dial, introduce, socke
 from logeion.actors.lanes.stream import Frame
 from logeion.actors.lanes.suspicion import Suspicion
 from logeion.actors.messages import Advanced, AnyMessage, Hello, Watch
-from logeion.actors.runtime.pacer import Line
+from logeion.actors.runtime.loop.pacer import Line
 from logeion.actors.runtime.system import System
 from logeion.actors.storage.tail import Tail
 from logeion.log.config import LogConfig

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from logeion.actors import messages as m
 from logeion.actors.rules.transactions_topic import LAST_EPOCH
-from logeion.actors.settings.config import TransactionsSection
+from logeion.actors.settings.sections import TransactionsSection
 from logeion.actors.transactions import records, states
 from logeion.actors.transactions.machine import (
     EXPIRING,

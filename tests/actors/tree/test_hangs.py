@@ -17,7 +17,7 @@ import pytest
 
 from logeion.actors.lanes.lane import Lane, LaneListener, introduce, socket_path
 from logeion.actors.messages import AnyMessage, Hello, Ping, Pong
-from logeion.actors.runtime.supervisor_lane import LIFE, Life
+from logeion.actors.runtime.process.supervisor_lane import LIFE, Life
 from logeion.actors.tree.hangs import Hangs, Line, NodeLine, look
 from logeion.actors.tree.supervisor import Supervisor
 

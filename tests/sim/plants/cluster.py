@@ -37,7 +37,7 @@ from logeion.actors.partition.progress import Progress
 from logeion.actors.partition.publisher import Publisher
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
-from logeion.actors.runtime.confirmation import Confirmation
+from logeion.actors.runtime.cluster.confirmation import Confirmation
 from logeion.actors.storage.bell import Ringer
 from logeion.actors.storage.journal_syncs import JournalSyncs
 from logeion.actors.storage.leader_state import StateReader

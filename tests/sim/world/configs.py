@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from logeion.actors.settings import config
+from logeion.actors.settings import config, sections
 from logeion.actors.settings.tiering import TieringSection
 
 if TYPE_CHECKING:
@@ -26,7 +26,7 @@ class Pace(msgspec.Struct, frozen=True):
 
 DATA = "/data"
 PACE = Pace(beat_s=0.25, session_ms=1_500, rebalance_ms=1_200, answer_s=1.2, joined_s=3.0)
-GROUPS = config.GroupsSection(
+GROUPS = sections.GroupsSection(
     min_session_timeout_ms=100,
     consumer_session_timeout_ms=PACE.session_ms,
     consumer_heartbeat_interval_ms=int(PACE.beat_s * 1000),
@@ -57,7 +57,7 @@ def config_of(on: Host) -> config.Config:
     settings = world.settings
     defaults = {**settings.topic_defaults, **settings.files.get(on.number, {})}
     return config.Config(
-        node=config.NodeSection(
+        node=sections.NodeSection(
             id=on.number,
             data_dir=DATA,
             rack=f"rack-{on.number}" if settings.tiering else None,
@@ -67,26 +67,26 @@ def config_of(on: Host) -> config.Config:
             disk_hung_ms=settings.disk_hung_ms,
         ),
         groups=GROUPS,
-        cluster=config.ClusterSection(
+        cluster=sections.ClusterSection(
             id="cluster",
             voters=[f"{number}@host-{number}:9093" for number in world.configured[on.number]],
             advertise=f"host-{on.number}:9093",
         ),
-        controller=config.ControllerSection(
+        controller=sections.ControllerSection(
             heartbeat_ms=int(settings.heartbeat_s * 1000),
             session_ms=int(settings.session_s * 1000),
             election_ms=int(settings.election_s * 1000),
             rebalance_ms=int(settings.rebalance_s * 1000),
         ),
-        replica=config.ReplicaSection(
+        replica=sections.ReplicaSection(
             lag_time_max_ms=int(settings.lag_time_max_s * 1000),
             fetch_wait_ms=settings.wait_ms,
             fetch_max_bytes=settings.fetch_bytes,
             selector="rack" if settings.tiering else "leader",
         ),
         tiering=TieringSection(url="s3://simulated" if settings.tiering else ""),
-        scrub=config.ScrubSection(interval_ms=settings.scrub_ms, bytes_per_s=1 << 28),
-        storage=config.StorageSection(metadata_snapshot_bytes=settings.snapshot_bytes),
-        topics=config.TopicsSection(configs={key: value for key, value in defaults.items() if value is not None}),
-        gateway=config.GatewaySection(failover_wait_ms=settings.failover_wait_ms),
+        scrub=sections.ScrubSection(interval_ms=settings.scrub_ms, bytes_per_s=1 << 28),
+        storage=sections.StorageSection(metadata_snapshot_bytes=settings.snapshot_bytes),
+        topics=sections.TopicsSection(configs={key: value for key, value in defaults.items() if value is not None}),
+        gateway=sections.GatewaySection(failover_wait_ms=settings.failover_wait_ms),
     )

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Any, NoReturn
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneTimeout, OnClosed, OnLane, OnMessage
 from logeion.actors.lanes.multiplexer import HELLO_S
 from logeion.actors.runtime.system import System
-from logeion.actors.settings.config import Config, NodeSection
+from logeion.actors.settings.config import Config
+from logeion.actors.settings.sections import NodeSection
 from logeion.tiering.stores import ObjectStore
 from tests.sim.world.bucket import SimStore
 from tests.sim.world.lanes import SimLane, SimListener, SimStream

@@ -9,7 +9,7 @@ import msgspec
 from logeion.actors import messages as m
 from logeion.actors.rules.offsets_topic import OFFSETS_TOPIC
 from logeion.actors.runtime.specs import ActorSpec
-from logeion.actors.settings.config import NodeSection
+from logeion.actors.settings.sections import NodeSection
 from logeion.log.formats.checkpoints import decode_topic_id
 from logeion.wire.errors import MalformedError
 from tests.sim.world.bad_disk_judge import BadDiskJudge

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from logeion.wire.acls import Operation, ResourceType
 
-from ..lanes.lane import socket_path
-from ..metadata.image import MetadataImage
-from ..rules.authorizer import Authorizer
-from ..settings.config import AclsSection
-from .system import System
+from ...lanes.lane import socket_path
+from ...metadata.image import MetadataImage
+from ...rules.authorizer import Authorizer
+from ...settings.sections import AclsSection
+from ..system import System
 
 
 class Topics:

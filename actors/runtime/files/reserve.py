@@ -22,7 +22,7 @@ from logeion import host
 from logeion.log.disk import journal
 from logeion.log.disk.files import Files
 
-from ..settings.config import Config
+from ...settings.config import Config
 
 T = TypeVar("T")
 

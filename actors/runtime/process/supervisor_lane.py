@@ -19,13 +19,14 @@ import msgspec
 
 from logeion.host import same_user
 
-from ..lanes.handover import bind_path
-from ..lanes.kept_lane import KeptLane
-from ..lanes.lane import Lane, dial, measure, pack, socket_path, unpack
-from ..lanes.stream import FrameError
-from ..messages import AnyMessage, Hello, ListActors, Message
+from ...lanes.handover import bind_path
+from ...lanes.kept_lane import KeptLane
+from ...lanes.lane import Lane, dial, measure, pack, socket_path, unpack
+from ...lanes.stream import FrameError
+from ...messages import AnyMessage, Hello, ListActors, Message
 
-log: logging.Logger = logging.getLogger(__name__)
+# JSON log lines show this name, and users filter by it.
+log: logging.Logger = logging.getLogger("logeion.actors.runtime.supervisor_lane")
 
 NAME = "supervisor"
 # Where the command asks the Supervisor whether its loop turns.

@@ -9,8 +9,8 @@ import asyncio
 import math
 from collections.abc import Callable
 
-from ..component import Component
-from ..lanes.alarm import Alarm
+from ...component import Component
+from ...lanes.alarm import Alarm
 
 # Only a late timer shows a stall. So the alarm goes off after this share of the time that is left, and a stall can take
 # no more than that. Each early alarm also brings the deadline nearer, however little the actor runs.

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Hashable
 
-from ..component import Component
-from ..messages import BLOCKED_S, LimitReached, Message
+from ...component import Component
+from ...messages import BLOCKED_S, LimitReached, Message
 
 # The time between two reports of one limit.
 REPORT_S = 1.0

@@ -14,7 +14,7 @@ from typing import Any
 
 from logeion.log.steps import Aside, Claim, Steps, T, Wait, aside
 
-from ..lanes.lane import run_as
+from ...lanes.lane import run_as
 from .disk_queue import DiskQueue
 
 # How long a turn may take, plus one step. New work has a budget of the same size, so that short work ends at once.

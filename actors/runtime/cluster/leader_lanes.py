@@ -14,13 +14,13 @@ from typing import NamedTuple
 
 from logeion.log.steps import Steps
 
-from ..lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply, socket_path
-from ..lanes.pool import LanePool
-from ..lanes.suspicion import Suspicion
-from ..messages import Message, Ping
-from ..metadata.image import MetadataImage, PartitionChanged
-from .pacer import Line
-from .system import System
+from ...lanes.lane import Lane, LaneClosed, LaneError, OnMessage, OnReply, socket_path
+from ...lanes.pool import LanePool
+from ...lanes.suspicion import Suspicion
+from ...messages import Message, Ping
+from ...metadata.image import MetadataImage, PartitionChanged
+from ..loop.pacer import Line
+from ..system import System
 
 DIAL_S = 2.0
 # Requests may wait at the peer, and must not hold up the requests behind them.

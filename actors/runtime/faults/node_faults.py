@@ -19,10 +19,11 @@ import msgspec
 
 from logeion.host import short_name
 
-from ..lanes.handover import bind_path
-from ..settings.config import Config
+from ...lanes.handover import bind_path
+from ...settings.config import Config
 
-log: logging.Logger = logging.getLogger(__name__)
+# JSON log lines show this name, and users filter by it.
+log: logging.Logger = logging.getLogger("logeion.actors.runtime.node_faults")
 
 SOCKET = "outage.in"
 DATAGRAM_MAX = 256

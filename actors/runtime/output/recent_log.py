@@ -11,8 +11,8 @@ import msgspec
 
 from logeion.console.steering import Line
 
-from ..messages import ErrorLogged
-from .actor_loop import current_actor
+from ...messages import ErrorLogged
+from ..loop.actor_loop import current_actor
 from .recent import Recent
 
 LINES_MAX, TEXT_MAX, SUMMARY_MAX = 1_000, 4_000, 300

@@ -9,7 +9,7 @@ from concurrent.futures import Executor, Future
 from functools import cache, partial
 from typing import Any
 
-from ..lanes.lane import run_as
+from ...lanes.lane import run_as
 
 # So many jobs run at a time, and so many of them may be jobs for which no client waits.
 THREADS, BACKGROUND = 8, 2

@@ -10,14 +10,15 @@ from logeion.wire import errors
 from logeion.wire.acls import CLUSTER_NAME, Operation, ResourceType
 from logeion.wire.errors import KafkaError
 
-from ..rules.authorizer import Authorizer
-from .log_limit import LogLimit
+from ...rules.authorizer import Authorizer
+from ..output.log_limit import LogLimit
 
 if TYPE_CHECKING:
-    from ..metadata.security import SecurityImage
-    from ..settings.config import AclsSection
+    from ...metadata.security import SecurityImage
+    from ...settings.sections import AclsSection
 
-log: logging.Logger = logging.getLogger(__name__)
+# JSON log lines show this name, and users filter by it.
+log: logging.Logger = logging.getLogger("logeion.actors.runtime.rights")
 
 TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER
 TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
@@ -79,8 +80,8 @@ class Access:
                 self._decisions[key] = allowed
         return allowed
 
-    def denial(self, rights: Rights, operation: Operation, kind: ResourceType, name: str) -> KafkaError | None:
-        """``Rights.denial`` for Produce and Fetch: a right that was used before costs one look-up."""
+    def denial(self, rights: Permissions, operation: Operation, kind: ResourceType, name: str) -> KafkaError | None:
+        """``Permissions.denial`` for Produce and Fetch: a right that was used before costs one look-up."""
         if self._decisions.get((rights.principal, rights.host, operation, kind, name)):
             return None
         return rights.denial(operation, kind, name)
@@ -96,7 +97,7 @@ class Access:
         return _ERRORS[kind](f"{principal[:NAME_MAX]} lacks the {right} permission on this {what}")
 
 
-class Rights(NamedTuple):
+class Permissions(NamedTuple):
     """What one client may do. Without ``access`` the client may do everything."""
 
     access: Access | None = None
@@ -124,4 +125,4 @@ class Rights(NamedTuple):
         return sum(1 << operation for operation in _OPERATIONS[kind] if self.allows(operation, kind, name))
 
 
-EVERYTHING: Rights = Rights()
+EVERYTHING: Permissions = Permissions()

@@ -18,9 +18,9 @@ from typing import Any, Protocol
 
 from logeion.wire.errors import KafkaError
 
-from ..lanes.lane import LaneError
-from ..messages import AnyMessage, DescribeQuorum, Message, QuorumDescribed
-from ..settings.config import Config
+from ...lanes.lane import LaneError
+from ...messages import AnyMessage, DescribeQuorum, Message, QuorumDescribed
+from ...settings.config import Config
 
 AGAIN_S = 0.05
 # Most confirmations take a few milliseconds. An answer that is otherwise ready waits no longer than this for one.

@@ -9,7 +9,7 @@ import time
 
 from logeion.host import any_below, children, descendants
 
-from .signals import send
+from ..signals import send
 
 END_S = 5.0
 

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from time import monotonic
 from typing import Any
 
-from ..lanes.scopes import Scope, running
-from ..lanes.stream import Frame
+from ...lanes.scopes import Scope, running
+from ...lanes.stream import Frame
 from .actor_exit import ActorExit
 
 

@@ -15,8 +15,8 @@ from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from typing import Any
 
-from ..lanes.scopes import running
-from ..messages import Hello, Work
+from ...lanes.scopes import running
+from ...messages import Hello, Work
 from .actor_exit import ActorExit
 from .actor_scope import ActorScope, frames_in
 

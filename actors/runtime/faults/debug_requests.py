@@ -9,14 +9,14 @@ from typing import NoReturn, Protocol
 from logeion.console.steering import HOST_VERBS, Fault, Target
 from logeion.wire.errors import InvalidRequestError
 
-from .. import messages as m
-from ..lanes.lane import Lane
-from ..lanes.network_faults import is_spared
-from ..lanes.taps import taps
+from ... import messages as m
+from ...lanes.lane import Lane
+from ...lanes.network_faults import is_spared
+from ...lanes.taps import taps
+from ..output.recent_log import RecentLog
+from ..specs import ActorSpec
+from ..system import System
 from .host_faults import HostFaults
-from .recent_log import RecentLog
-from .specs import ActorSpec
-from .system import System
 
 Asked = m.Inspect | m.ReadLines | m.SetFaults | m.InjectActorFault
 DISCONNECTED = "a fault has closed the connection"

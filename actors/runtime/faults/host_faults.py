@@ -17,8 +17,8 @@ from typing import Any
 
 from logeion.console.steering import DESTROYING, Fault
 
-from .clock import clock
-from .large_files import LargeFiles
+from ..files.large_files import LargeFiles
+from ..loop.clock import clock
 
 SYNCS = ("fdatasync", "sync_dir", "sync_all", "check_written")
 WRITES = ("pwritev", "copy")

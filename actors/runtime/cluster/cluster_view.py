@@ -10,17 +10,18 @@ from pathlib import Path
 
 from logeion.wire import errors
 
-from ..component import Component
-from ..lanes.lane import Lane, socket_path
-from ..lanes.metadata_lane import MetadataLane
-from ..lanes.suspicion import Suspicion
-from ..messages import AnyMessage, Committed, Message
-from ..metadata.image import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
-from ..settings.config import Config, parse_address
+from ...component import Component
+from ...lanes.lane import Lane, socket_path
+from ...lanes.metadata_lane import MetadataLane
+from ...lanes.suspicion import Suspicion
+from ...messages import AnyMessage, Committed, Message
+from ...metadata.image import Key, MetadataImage, MetadataRecord, PartitionChanged, Topic, TopicDeleted
+from ...settings.addresses import parse_address
+from ...settings.config import Config
+from ..system import System
 from .confirmation import Confirmation
 from .limit_reports import LimitReports
-from .rights import Access
-from .system import System
+from .permissions import Access
 from .waiters import ANYTHING, Waiters
 
 # The longest pause between two attempts to dial the Controller. It is short, because clients wait.

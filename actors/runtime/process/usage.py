@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import resource
 
-from ..messages import Usage
+from ...messages import Usage
 
 # The unit in which Linux counts a process's reads and writes of the disk.
 BLOCK = 512

@@ -1,0 +1,1 @@
+"""The cluster as one actor sees it: topics, leaders, permissions and limits."""

@@ -1,0 +1,1 @@
+"""Fault injection, and the inspection of running actors."""

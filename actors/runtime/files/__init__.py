@@ -1,0 +1,1 @@
+"""The open files of actors, and their disk space."""
