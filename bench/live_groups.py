@@ -64,7 +64,8 @@ def measure(broker: Broker, count: int) -> None:
     step("a heartbeat in each", beat, count)
     step("a list of all", list_all, 1)
     broker.kill_processes("] worker")
-    step("a heartbeat in each after kill -9 of the workers", beat, count)
+    step("a heartbeat in the last group after kill -9 of the workers", lambda client, _: beat(client, count - 1), 1)
+    step("a heartbeat in each again", beat, count)
     assert "no sign of life" not in broker.log.read_text()
 
 

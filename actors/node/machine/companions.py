@@ -10,7 +10,7 @@ request for a missing Coordinator starts it.
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, OrderedDict
 
 from ... import messages as m
 from ...deadlines import Deadlines
@@ -30,6 +30,8 @@ TOPICS = frozenset(KINDS[kind].topic for kind in COMPANIONS)
 LIMIT = "groups.coordinators_max"
 # The default for Queues. It does not grow with the memory, because each Queue keeps files open.
 QUEUES_MAX = 1_000
+# The order of starts: the companions that each leader has, those for which a client waits, and the others.
+STANDING, HURRIED, OTHER = 0, 1, 2
 
 
 class Companion(Failures, kw_only=True):
@@ -40,6 +42,15 @@ class Companion(Failures, kw_only=True):
     key: Key | None = None
     wanted: bool = True
     upkeep: bool = False
+    # A client has asked for it since it last ran.
+    hurried: bool = False
+
+    @property
+    def rank(self) -> int:
+        """Its place in the order of starts."""
+        if KINDS[self.id.kind].placement is BESIDE_LEADER:
+            return STANDING
+        return HURRIED if self.hurried else OTHER
 
     @property
     def group(self) -> str | None:
@@ -58,7 +69,7 @@ class Companions(Owner):
         self.queues_max = queues_max
         self.all: dict[str, Companion] = {}
         self.actors: ActorTable = ActorTable(self, outbox, workers.stop, {})
-        self._queue: dict[str, None] = {}
+        self._waiting: dict[int, OrderedDict[str, None]] = {rank: OrderedDict() for rank in (STANDING, HURRIED, OTHER)}
         # Thousands of Coordinators may come and go within a minute. So no start or exit looks at all companions.
         self.retries: Deadlines[Companion] = Deadlines(lambda companion: companion.retry_at)
         # How many of each kind should run.
@@ -92,7 +103,9 @@ class Companions(Owner):
         actor = self.actors.all.get(name)
         if actor is not None and actor.state == "running":
             self._tell_running(companion, actor, asker)
-        elif companion.offline:
+            return
+        companion.hurried = companion.hurried or not wish.upkeep
+        if companion.offline:
             self._tell_stopped(companion, 0, asker)
         self._try(companion)
 
@@ -109,6 +122,7 @@ class Companions(Owner):
         else:
             companion = self._of(actor)
             companion.key, companion.wanted = key, True
+            companion.hurried = actor not in self.actors.all
             self._shared.add(key)
             self._try(companion)
             cause = companion.cause if companion.offline else ""
@@ -156,22 +170,34 @@ class Companions(Owner):
     def _try(self, companion: Companion) -> None:
         """Queue this companion's start, if the companion may start now."""
         if companion.retry_at is None and self._can_start(companion):
-            self._queue[companion.actor] = None
+            if companion.hurried:
+                self._waiting[OTHER].pop(companion.actor, None)
+            self._waiting[companion.rank][companion.actor] = None
 
     def _can_start(self, companion: Companion) -> bool:
         if not companion.wanted or companion.actor in self.actors.all or companion.key is None:
             return False
-        return self._state.settled and self._state.serving_epoch(companion.key) is not None
+        epoch = self._state.serving_epoch(companion.key)
+        if not self._state.settled or epoch is None:
+            return False
+        if companion.id.kind != COORDINATOR:
+            return True
+        # Coordinators that dial a loading index would slow it down, and then time out.
+        index = self.actors.all.get(str(ActorId("index", f"{KINDS[COORDINATOR].topic}-{companion.key[1]}")))
+        return index is not None and index.state == "running" and index.epoch == epoch
 
     def pump(self, room: int, now: float) -> None:
-        """Start at most ``room`` of the waiting companions."""
-        while self._queue and room > 0:
-            actor = next(iter(self._queue))
-            del self._queue[actor]
-            companion = self.all.get(actor)
-            if companion is not None and self._can_start(companion):
-                self._start(companion, now)
-                room -= 1
+        """Start at most ``room`` of the waiting companions.
+
+        Standing companions need no room: the Coordinators and Queues that have taken it all may be waiting for them.
+        """
+        for rank, waiting in self._waiting.items():
+            while waiting and (room > 0 or rank == STANDING):
+                actor, _ = waiting.popitem(last=False)
+                companion = self.all.get(actor)
+                if companion is not None and self._can_start(companion):
+                    self._start(companion, now)
+                    room -= 1
 
     def _start(self, companion: Companion, now: float) -> None:
         assert companion.key is not None
@@ -198,7 +224,8 @@ class Companions(Owner):
     def _drop(self, companion: Companion) -> None:
         if self.all.pop(companion.actor, None) is not None:
             self._counts[companion.id.kind] -= 1
-        self._queue.pop(companion.actor, None)
+        for waiting in self._waiting.values():
+            waiting.pop(companion.actor, None)
         companion.retry_at = None
 
     # The companions that run
@@ -250,7 +277,10 @@ class Companions(Owner):
             self._tell_stopped(companion, actor.incarnation)
         elif change.state == "running":
             companion.note_running()
+            companion.hurried = False
             self._tell_running(companion, actor)
+            if companion.id.kind == "index" and companion.key is not None:
+                self.follow(companion.key, now)
 
     def on_late(self, actor: RunningActor, now: float) -> None:
         """Kill a companion that starts too slowly, unless it has connected.

@@ -324,3 +324,41 @@ def test_queues_have_a_limit_of_their_own() -> None:
     want(host, "g")
     host.settle()
     assert "coordinator/g" in host.processes
+
+
+def crowd_that_restarts() -> Host:
+    """All Coordinators have died. The first take all places for starts, and the others wait."""
+    groups = [f"g{number}" for number in range(20)]
+    host = hosting(*groups)
+    host.node.replicas.starts.starts_max = 2
+    for group in groups:
+        report_exit(host, f"coordinator/{group}")
+    assert host.node.companions.actors.starting == 2
+    return host
+
+
+def report_exit(host: Host, actor: str) -> None:
+    host.step(m.ActorExited(actor=actor, incarnation=host.processes.pop(actor).incarnation, status=-9))
+
+
+def test_an_index_does_not_wait_for_the_coordinators_that_wait_for_it() -> None:
+    host = crowd_that_restarts()
+    report_exit(host, INDEX)
+    assert INDEX in host.node.companions.actors.all
+
+
+def test_coordinators_start_only_once_their_index_has_loaded() -> None:
+    host = hosting("g")
+    report_exit(host, INDEX)
+    report_exit(host, "coordinator/g")
+    assert list(host.node.companions.actors.all) == [INDEX]
+    host.settle()
+    assert "coordinator/g" in host.processes
+
+
+def test_a_group_that_a_client_asks_for_restarts_before_the_others() -> None:
+    host = crowd_that_restarts()
+    want(host, "g18", upkeep=True)
+    want(host, "g19")
+    host.settle()
+    assert [start.group for start in host.starts[-20:]] == [f"g{number}" for number in (0, 1, 19, *range(2, 19))]
