@@ -43,7 +43,7 @@ async def settle(leader: LeaderService) -> bool:
             with contextlib.suppress(LaneError):
                 await sending.request(HoldAppends(), timeout_s=ASK_S)
                 holding.add(sending)
-        elif leader.syncer.runs:
+        elif leader.syncer.sync_in_progress:
             # The next leader could not start before the end of that sync.
             await asyncio.sleep(LOOK_S)
         else:

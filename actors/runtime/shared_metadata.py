@@ -44,8 +44,10 @@ class SharedMetadata:
         self.image: MetadataImage = MetadataImage(indexed=False)
         self.applied: int = 0
         """The offset of the metadata log below which the image has all records."""
-        # The records between ``applied`` and this offset wait in the line.
-        self._heard = 0
+        # The offset after the last record received: ``applied <= _received``. Those in between wait in ``_line``.
+        self._received = 0
+        # The committed end that this node's Controller knew at the subscription. It may be above ``_received``.
+        # A reader is notified only when ``applied`` has reached both this offset and the reader's ``committed``.
         self._known_end = 0
         self._loop = loop
         self._dial = dial
@@ -72,7 +74,7 @@ class SharedMetadata:
                 self._loop,
                 partial(self._dial, path),
                 image=lambda: self.image,
-                applied=lambda: self._heard,
+                applied=lambda: self._received,
                 take=self._take,
                 on_open=lambda lane: self._ask_committed(),
                 longest_s=LONGEST_S,
@@ -117,7 +119,7 @@ class SharedMetadata:
             lane.call(DescribeQuorum(), on_reply=on_reply, timeout_s=COMMITTED_S)
 
     def _take(self, message: Committed) -> None:
-        self._heard = max(self._heard, message.next_offset)
+        self._received = max(self._received, message.next_offset)
         self._line.keep_up(self._apply(message))
 
     def _apply(self, message: Committed) -> Steps[None]:

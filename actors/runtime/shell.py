@@ -158,7 +158,7 @@ class Shell(Component):
     # For the debug requests of a process
 
     def work(self) -> dict[str, m.Work]:
-        """The figures of the actors of this process."""
+        """The metrics of the actors of this process."""
         return {self.spec.actor: m.Work(time.thread_time())}
 
     def inject_actor_fault(self, message: m.InjectActorFault) -> bool:

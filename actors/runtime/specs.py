@@ -75,6 +75,7 @@ class _OfPartition(ActorSpec, frozen=True, kw_only=True):
 
 
 class _OfEpoch(_OfPartition, frozen=True, kw_only=True):
+    # The partition's leader epoch. It is fixed for the actor's life.
     epoch: int
 
     def hello(self) -> Hello:

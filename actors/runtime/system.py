@@ -78,7 +78,7 @@ class System:
     def secret(self) -> bytes:
         """The secret that the hosts of the cluster share. Raises ``ConfigError``."""
         if self._secret is None:
-            # Where only certificates count, the secret is one that no other process knows.
+            # With ``tls_only``, use a random secret, so that no peer can authenticate by it.
             secret = os.urandom(32) if self._config.cluster.tls_only else cluster_port.load_secret(self._config)
             self._secret = key_of(secret, self._config.cluster.generation)
         return self._secret

@@ -49,7 +49,10 @@ class Commits:
                 self._begin_period()
 
     def save(self) -> None:
-        """Write the high watermark now, if the log is busy. After a failed cut the log's offsets are not its files'."""
+        """Write the high watermark now, if the log is busy.
+
+        A failed log is skipped: after a failed truncation its offsets do not match its files.
+        """
         if self._timer is not None and self._log.failed is None:
             self._log.state.write()
 

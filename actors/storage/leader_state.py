@@ -34,7 +34,7 @@ VERSION: Final = 3
 DEFERRED: Final = 4
 
 # How often a reader tries: it may see half of a write that is under way, which has ended by the next try.
-LOOKS: Final = 5
+READ_ATTEMPTS: Final = 5
 
 
 def encode(state: Advanced, deferred: bool = False) -> bytes:
@@ -130,7 +130,7 @@ class StateReader:
 
     def read(self) -> Advanced | None:
         """All that was committed when this was called; None if the file does not tell it. Raises ``OSError``."""
-        for _ in range(LOOKS):
+        for _ in range(READ_ATTEMPTS):
             data = self._pread(self._fd, SIZE, 0)
             state = decode(data)
             if state is not None:

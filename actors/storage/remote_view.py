@@ -80,6 +80,7 @@ class RemoteView:
     """One partition in one leader epoch. It never waits: ``on_answer`` is called when a read is worth another try."""
 
     def __init__(self, reads: RemoteReads, key: tuple[str, int], epoch: int, on_answer: Callable[[], None]) -> None:
+        # The leader epoch that this view was made for.
         self.epoch = epoch
         self._reads = reads
         self._key = key

@@ -100,7 +100,7 @@ def _log_config(configs: tuple[tuple[str, str], ...]) -> LogConfig:
 
 
 def is_large(directory: str) -> bool:
-    """Whether opening this log takes long even after a clean stop. The look itself is short."""
+    """Whether opening this log takes long even after a clean stop. The check itself is short."""
     with contextlib.suppress(OSError), os.scandir(directory) as entries:
         return any(
             number >= MANY_FILES or (entry.name.endswith(names.SNAPSHOT) and entry.stat().st_size > SNAPSHOT_BYTES)
@@ -135,7 +135,7 @@ class LogShell(Shell, Generic[S]):
     async def serve(self, make: Callable[[Log], S]) -> None:
         """Open the log as soon as its lock is free, and give the log its role. If that fails, the actor ends."""
         try:
-            self.serving = make(await self._unlocked())
+            self.serving = make(await self._open_when_unlocked())
             self.serving.log.lock.on_wake = self._woken
             self.open_logs.opened(self.serving)
             self.rounds.join(self._visit, self.loop)
@@ -170,7 +170,7 @@ class LogShell(Shell, Generic[S]):
                     return
             await asyncio.sleep(LOCK_AGAIN_S)
 
-    async def _unlocked(self) -> Log:
+    async def _open_when_unlocked(self) -> Log:
         await self._await_rename()
         deadline = self.loop.time() + LOCK_S
         thread: Executor | None = None
@@ -202,7 +202,7 @@ class LogShell(Shell, Generic[S]):
         config = _log_config(tuple(spec.configs.items()))
         replicated = len(spec.slice.replicas) > 1
         if replicated:
-            self._refuse_gone(spec.slice, config)
+            self._refuse_missing_log(spec.slice, config)
         found = Log.open(
             spec.directory,
             config,
@@ -221,14 +221,14 @@ class LogShell(Shell, Generic[S]):
             log.warning("%s: %s", spec.actor, warning)
         return found
 
-    def _refuse_gone(self, slice: Slice, config: LogConfig) -> None:
+    def _refuse_missing_log(self, slice: Slice, config: LogConfig) -> None:
         """A log that is gone must not begin as a new one (docs/internals/replication.md, D8)."""
         files, key = self.system.files, (slice.topic_id, slice.partition)
         if not held.is_gone(Store(files, self.spec.directory), key):
             return
         if config.flush == "ack" or (self.spec.node in (*slice.isr, *slice.elr) and not slice.recovering):
             raise DamageError(f"{self.spec.directory}: {held.GONE}", self.spec.directory)
-        # A power cut may take a log that was never synced. The Controller no longer counts on this one.
+        # A power failure may destroy a log that was never synced. The Controller no longer counts on this one.
         held.forget(Store(files, self.spec.data_dir), [key])
 
     @handles(Configure)
@@ -266,11 +266,11 @@ class LogShell(Shell, Generic[S]):
             if self.open_logs.closing_many and self.serving.log.size <= SMALL:
                 if self.serving.log.links.spent:
                     # A clean stop leaves no journal behind.
-                    await self._sync_beside(self.serving.log)
+                    await self._sync_in_thread(self.serving.log)
                     self.serving.log.links.give_up()
                 return  # Node syncs all such logs at once, and the next start reads them quickly without a mark
             if self.serving.log.config.flush != "ack":
-                await self._sync_beside(self.serving.log)
+                await self._sync_in_thread(self.serving.log)
             self._closed()
             await self._close(self.serving)
 
@@ -288,7 +288,7 @@ class LogShell(Shell, Generic[S]):
         serving.halt()
         serving.log.close(clean=False)
 
-    async def _sync_beside(self, log: Log) -> None:
+    async def _sync_in_thread(self, log: Log) -> None:
         """Sync, in a thread, what may be gigabytes: the other actors of the worker go on. Raises ``StorageError``."""
         handle = log.sync_handle(everything=True) if log.failed is None else None
         if handle is None:
@@ -337,8 +337,8 @@ class LogShell(Shell, Generic[S]):
             # A repair must know how far this replica has seen records committed.
             self.serving.commits.save()
         cause = error.__cause__
-        passing = isinstance(cause, OSError) and cause.errno in TRANSIENT
-        lost = not passing if self.serving is None else self.serving.lost or not passing
+        transient = isinstance(cause, OSError) and cause.errno in TRANSIENT
+        lost = not transient if self.serving is None else self.serving.lost or not transient
         damaged = isinstance(error, DamageError)
         code = CorruptMessageError.code if damaged else KafkaStorageError.code if lost else 0
         self.tell_node(StateChanged(state="failed", cause=str(error), epoch=self._state.epoch, code=code))

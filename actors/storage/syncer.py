@@ -69,32 +69,32 @@ class LogSyncer(Member):
         self._journal = self._syncs.journal
         self._syncs.logs.add(self)
         # Only one sync runs at a time, besides a renewal. The next one covers all that is written meanwhile.
-        self._waits: Job | None = None
+        self._queued_job: Job | None = None
         # The size of the log when the last sync began.
         self._prepared_size = log.size
-        self._runs = False
+        self._syncing = False
         self._began = 0.0
-        self._again = False
+        self._sync_again = False
         self._drained: Callable[[], object] | None = None
         # Whether the actor waits for ``done``.
         self._asked = False
         self._may_join = False
         self._small_syncs = 0
         # When the log last had a small sync, or an entry.
-        self._small_at = 0.0
+        self._last_small_sync_at = 0.0
         self._waits_for_journal = False
         # Whether the journal has ended during the sync that runs.
         self._left_journal = False
         # Whether the log joins the next journal with its next sync, because its last one has ended while in use.
         self._rejoins = False
         # Whether the sync that runs is that of an entry.
-        self._entry_runs = False
+        self._syncing_entry = False
         # Whether the journal has asked for a renewal, which the next sync of the segment brings.
         self._renewal_due = False
-        # A sync that is made only for that, and whether it runs. Entries go on beside it, but ``_waits`` is held back:
-        # of two syncs of one open file, only one would hear of an error.
+        # A sync that is made only for that, and whether it runs. Entries go on beside it, but ``_queued_job`` is
+        # held back: of two syncs of one open file, only one would hear of an error.
         self._renewal: Job | None = None
-        self._renewal_runs = False
+        self._renewing = False
         self._renewal_began = 0.0
         # While a thread owns the log: what has to be done afterwards.
         self._deferred: list[Callable[[], object]] | None = None
@@ -103,21 +103,21 @@ class LogSyncer(Member):
         self._tell_as_actor: Callable[[], object] = partial(scope_of(self._loop).call0, self._tell)
 
     @property
-    def runs(self) -> bool:
+    def sync_in_progress(self) -> bool:
         """Whether a sync of the log is under way."""
-        return self._runs or self._renewal_runs
+        return self._syncing or self._renewing
 
     @property
     def overdue(self) -> bool:
         """Whether producers have to wait for a sync that seems to hang."""
-        if self._renewal_runs and self._waits is not None and self._time() > self._renewal_began + OVERDUE_S:
+        if self._renewing and self._queued_job is not None and self._time() > self._renewal_began + OVERDUE_S:
             return True
-        return self._runs and self._log.config.flush == "ack" and self._time() > self._began + OVERDUE_S
+        return self._syncing and self._log.config.flush == "ack" and self._time() > self._began + OVERDUE_S
 
     @property
     def is_short(self) -> bool:
         """Whether the next sync should be one small entry in the journal, on a quick disk."""
-        return not self._runs and self._log.links.fits and self._journal.is_quick()
+        return not self._syncing and self._log.links.fits and self._journal.is_quick()
 
     def allow_journal(self, allowed: bool) -> None:
         """Whether the cluster has finalised the feature level of the journal."""
@@ -128,26 +128,30 @@ class LogSyncer(Member):
     def sync(self, batches: int, size: int) -> None:
         """Sync all that is written; ``batches`` and ``size`` (bytes) tell how much of it is new."""
         self._asked = True
-        if self._runs:
-            self._again = True
-        elif self._drained is not None or self._waits_for_journal or (self._waits is not None and self._waits.urgent):
+        if self._syncing:
+            self._sync_again = True
+        elif (
+            self._drained is not None
+            or self._waits_for_journal
+            or (self._queued_job is not None and self._queued_job.urgent)
+        ):
             pass  # a sync that has not begun covers this, too
         elif self._log.links.fits:
             self._add_entry()
-        elif batches > INLINE_BATCHES or size > self._inline_bytes or self._renewal_runs:
+        elif batches > INLINE_BATCHES or size > self._inline_bytes or self._renewing:
             self._add(urgent=True)
         elif self._syncs.may_sync_in_loop() and not self._log.brings_point:
-            self._sync_here()
+            self._sync_in_loop()
         else:
             self._add(urgent=True)
 
     def background(self) -> None:
         """Sync what no producer waits for: records under flush=interval, closed segments, and what is in a journal."""
-        if not self._runs and self._waits is None and not self._waits_for_journal:
+        if not self._syncing and self._queued_job is None and not self._waits_for_journal:
             self._add(urgent=False)
 
-    def _sync_here(self) -> None:
-        self._forget()
+    def _sync_in_loop(self) -> None:
+        self._cancel_queued()
         job = Job(self, urgent=True)
         if self.prepare(job):
             self._syncs.sync_in_loop(job)
@@ -158,21 +162,21 @@ class LogSyncer(Member):
     def _add(self, *, urgent: bool) -> None:
         if self._drained is not None:
             return
-        self._forget()
-        self._waits = Job(self, urgent=urgent)
-        if not self._renewal_runs:
-            self._syncs.add(self._waits, rolled=bool(self._log.unsynced))
+        self._cancel_queued()
+        self._queued_job = Job(self, urgent=urgent)
+        if not self._renewing:
+            self._syncs.add(self._queued_job, rolled=bool(self._log.unsynced))
 
     def _add_entry(self) -> None:
-        self._forget()
+        self._cancel_queued()
         self._waits_for_journal = True
         self._journal.add(self)
 
-    def _forget(self) -> None:
+    def _cancel_queued(self) -> None:
         self._waits_for_journal = False
-        if self._waits is not None:
-            self._waits.dropped = True
-            self._waits = None
+        if self._queued_job is not None:
+            self._queued_job.dropped = True
+            self._queued_job = None
 
     def suspend(self) -> None:
         """Leave the log alone until ``resume``, because a thread owns it. A sync that runs goes on."""
@@ -203,11 +207,11 @@ class LogSyncer(Member):
         if job is self._renewal:
             return self._prepare_renewal(job)
         if job.urgent and self._may_join and self._log.links.journal is None:
-            self._join()
-        self._waits, self._prepared_size = None, self._log.size
+            self._join_journal_if_due()
+        self._queued_job, self._prepared_size = None, self._log.size
         if not self._take_handle(job):
             return False
-        self._runs, self._began = True, self._time()
+        self._syncing, self._began = True, self._time()
         return True
 
     def _take_handle(self, job: Job) -> bool:
@@ -216,7 +220,7 @@ class LogSyncer(Member):
         if self._renewal_due:
             self._renewal_due = False
             links.tidy()
-            if links.journal is not None and self._time() <= self._small_at + JOIN_PAUSE_S:
+            if links.journal is not None and self._time() <= self._last_small_sync_at + JOIN_PAUSE_S:
                 self._journal.link_next(self._log)
             elif job is self._renewal and self._log.durability.stored_end == self._log.end_offset:
                 return False  # a handle would count as a use, and keep an idle log from resting
@@ -232,11 +236,11 @@ class LogSyncer(Member):
             self._loop.call_soon(self._answer())
         return job.handle is not None
 
-    def _join(self) -> None:
-        if self._time() > self._small_at + JOIN_PAUSE_S:
+    def _join_journal_if_due(self) -> None:
+        if self._time() > self._last_small_sync_at + JOIN_PAUSE_S:
             self._small_syncs = 0
         if small := 0 < self._log.size - self._prepared_size <= SMALL_BYTES:
-            self._small_at = self._time()
+            self._last_small_sync_at = self._time()
         self._small_syncs = self._small_syncs + 1 if (small or self._rejoins) and self._log.config.flush == "ack" else 0
         self._rejoins = False
         enough = JOIN_SOON_AFTER if len(self._syncs.logs) > MANY_LOGS else JOIN_AFTER
@@ -262,12 +266,12 @@ class LogSyncer(Member):
             job.handle.discard()
             if job.error is None:
                 self._note_synced(job.handle)
-        return self._renewed(job.error) if job is self._renewal else self._go_on(job.error, urgent=job.urgent)
+        return self._renewed(job.error) if job is self._renewal else self._after_sync(job.error, urgent=job.urgent)
 
-    def _go_on(self, error: StorageError | None, *, urgent: bool) -> Callable[[], object]:
+    def _after_sync(self, error: StorageError | None, *, urgent: bool) -> Callable[[], object]:
         """A sync has ended: ask for the next one, if one is due. Returns the callback that tells the actor."""
-        again, left_journal = self._again, self._left_journal
-        self._runs = self._entry_runs = self._again = self._left_journal = False
+        again, left_journal = self._sync_again, self._left_journal
+        self._syncing = self._syncing_entry = self._sync_again = self._left_journal = False
         if error is not None or self._drained is not None:
             return self._end(error)
         answer = self._answer() if urgent else _nothing
@@ -286,9 +290,9 @@ class LogSyncer(Member):
         """No sync follows, because this one has failed or the actor ends."""
         if error is not None:
             self._log.note_sync_failed(error)
-            self._forget()
+            self._cancel_queued()
         if self._drained is not None:
-            return _nothing if self.runs else self._drained
+            return _nothing if self.sync_in_progress else self._drained
         assert error is not None
         return partial(self._fatal, error)
 
@@ -319,8 +323,8 @@ class LogSyncer(Member):
         if not self._log.links.fits:
             self._add(urgent=True)
             return None
-        self._waits_for_journal, self._runs, self._entry_runs = False, True, True
-        self._began = self._small_at = self._time()
+        self._waits_for_journal, self._syncing, self._syncing_entry = False, True, True
+        self._began = self._last_small_sync_at = self._time()
         self._prepared_size = self._log.size
         return self._log.links.entry()
 
@@ -331,11 +335,11 @@ class LogSyncer(Member):
             return _nothing
         if error is None:
             self._log.links.note_synced(entry)
-        return self._as_actor(self._go_on(error, urgent=True))
+        return self._as_actor(self._after_sync(error, urgent=True))
 
     def entry_unwritten(self) -> None:
         """See ``journal_syncs.Member``."""
-        self._runs = self._entry_runs = False
+        self._syncing = self._syncing_entry = False
         self._add(urgent=True)
 
     def journal_ended(self) -> None:
@@ -345,7 +349,7 @@ class LogSyncer(Member):
             return
         self._rejoins, self._renewal_due = self._log.links.journal is not None, False
         self._log.links.give_up()
-        if self._runs or self._log.failed is not None:
+        if self._syncing or self._log.failed is not None:
             self._left_journal = True
             return
         if self._waits_for_journal or self._log.links.spent:
@@ -372,22 +376,22 @@ class LogSyncer(Member):
         """If the renewal cannot begin now, it is planned again when the log's present sync ends."""
         if self._log.links.journal is None or self._log.failed is not None:
             self._renewal_due = False
-        if self._renewal_due and self._waits is None and (self._entry_runs or not self._runs):
+        if self._renewal_due and self._queued_job is None and (self._syncing_entry or not self._syncing):
             if self._log.links.is_clean:
-                self._renewal_runs, self._renewal_began = self._take_handle(job), self._time()
-            elif not self._runs:
+                self._renewing, self._renewal_began = self._take_handle(job), self._time()
+            elif not self._syncing:
                 # The next acknowledgement depends on this sync, so no entry may pass it.
                 self._add(urgent=True)
-        if not self._renewal_runs:
+        if not self._renewing:
             self._renewal = None
-        return self._renewal_runs
+        return self._renewing
 
     def _renewed(self, error: StorageError | None) -> Callable[[], object]:
-        self._renewal, self._renewal_runs = None, False
+        self._renewal, self._renewing = None, False
         if error is not None or self._drained is not None:
             return self._end(error)
-        if self._waits is not None:
-            self._syncs.add(self._waits)
+        if self._queued_job is not None:
+            self._syncs.add(self._queued_job)
         self._plan_renewal()
         return _nothing
 
@@ -401,7 +405,7 @@ class LogSyncer(Member):
         """
         self._drained = drained
         self._stop()
-        if not self.runs:
+        if not self.sync_in_progress:
             drained()
 
     def detach(self) -> None:
@@ -415,11 +419,11 @@ class LogSyncer(Member):
         """
         self._drained = _nothing
         self._stop()
-        if self.runs:
+        if self.sync_in_progress:
             self._syncs.wait()
 
     def _stop(self) -> None:
-        self._forget()
+        self._cancel_queued()
         self._log.links.leave()
         self._journal.leave(self)
         self._syncs.logs.discard(self)

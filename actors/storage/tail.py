@@ -48,8 +48,10 @@ class Tail:
         on_batch: Callable[[memoryview, BatchHeader], None] | None = None,
         suspicion: Suspicion,
     ) -> None:
+        # The next offset to read. It only grows, and all records below it are committed.
         self.read_to: int = 0
         self._lane = lane
+        # The leader epoch that each request names. A new leader needs a new Tail.
         self._epoch = epoch
         self._view = view
         self._line = line

@@ -1,4 +1,4 @@
-"""The figures and problems of a node's tiered storage, as Gateway and Node show them. Pure."""
+"""The metrics and problems of a node's tiered storage, as Gateway and Node show them. Pure."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ NAMED = 5
 
 
 def report(image: MetadataImage, node: int, answer: m.TieringDescribed | None) -> apis.DescribeTiersResponse:
-    """The figures and problems of a node whose Tiering process gave this answer, or none."""
+    """The metrics and problems of a node whose Tiering process gave this answer, or none."""
     if answer is None:
         problem = f"tiering/{node} does not answer: see `logeion actors`"
         if node in without_store(image):

@@ -51,9 +51,11 @@ class Tiers:
         self._leads = leads
         of.tier.follows = not leads
         self._changed = changed
-        self._announced = -1
+        # On a follower: the offset below which the store has all records, as the leader says; -1 until it does.
+        # Only ``remote.remote_end``, from this node's own Tiering, permits the deletion of local segments.
+        self._announced_end = -1
         self._snapshot = bytearray()
-        self._told: LocalTier | None = None
+        self._last_report: LocalTier | None = None
         self._kept: KeptLane | None = KeptLane(
             system.loop,
             partial(system.dial, socket_path(run_dir, TIERING)),
@@ -78,17 +80,17 @@ class Tiers:
 
     def report(self) -> None:
         """Tell Tiering of the log, if there is news for it. A log at rest stays at rest. Raises ``StorageError``."""
-        lane, told = self._lane, self._told
+        lane, told = self._lane, self._last_report
         if lane is None or lane.congested:
             return
         local = self._with_pending(self._local()) if self._leads else self._with_wanted(self._local())
         if told is None or (local != told and (self._leads or max(local.wanted_end, told.wanted_end) >= 0)):
-            self._told = local
+            self._last_report = local
             lane.tell(local)
 
     def find_state(self, offset: int, on_reply: OnReply) -> None:
         """Ask for the state at the remote end, which must reach this offset."""
-        if self._lane is None or self._told is None:
+        if self._lane is None or self._last_report is None:
             self._system.loop.call_soon(on_reply, NotReached("this node's tiering process is not reached"))
         else:
             question = FindRemoteState(epoch=self.slice.leader_epoch, offset=offset)
@@ -102,8 +104,8 @@ class Tiers:
 
     def announce(self, remote_end: int) -> None:
         """A follower's leader says that the store has the records up to this offset."""
-        if remote_end != self._announced:
-            self._announced = remote_end
+        if remote_end != self._announced_end:
+            self._announced_end = remote_end
             self._changed()
 
     @property
@@ -111,7 +113,7 @@ class Tiers:
         return None if self._kept is None else self._kept.lane
 
     def _on_open(self, lane: Lane) -> None:
-        self._told = None
+        self._last_report = None
         self._changed()
 
     def _on_message(self, lane: Lane, request: int, message: AnyMessage, frame: Frame) -> None:
@@ -137,7 +139,7 @@ class Tiers:
             last_stable=of.last_stable_offset,
             end=of.end_offset,
             size=of.size,
-            announced_end=self._announced,
+            announced_end=self._announced_end,
         )
 
     def _with_wanted(self, local: LocalTier) -> LocalTier:

@@ -58,7 +58,7 @@ class Upkeep:
     ) -> None:
         loop = system.loop
         self.room: Room = Room(system, of.store.directory)
-        self._hurried_at = float("-inf")
+        self._early_retention_at = float("-inf")
         self.jobs: DiskJobs = DiskJobs(of, system, syncer)
         self.compaction: Compaction = Compaction(
             of,
@@ -79,8 +79,8 @@ class Upkeep:
         self._syncer = syncer
         self._moved = moved
         self._retain_at = loop.time() + RETENTION_CHECK_S
-        self._alarm = Alarm(loop, self._retention)
-        self._late: asyncio.TimerHandle | None = None
+        self._alarm = Alarm(loop, self._on_retention_timer)
+        self._flush_timer: asyncio.TimerHandle | None = None
         self._pacer = system.pacer
         # Set while retention waits for its turn.
         self._retaining: Line | None = None
@@ -126,7 +126,7 @@ class Upkeep:
     def visit(self) -> None:
         """Do what is due for a log at rest. The log wakes only if there is work."""
         if self._retain_at <= self._loop.time():
-            self._retention()
+            self._on_retention_timer()
         if self._log.config.compact and not self.compaction.busy:
             self.compaction.begin()
         self._check_tiers()
@@ -165,13 +165,13 @@ class Upkeep:
     def configured(self) -> None:
         """Apply the topic's new configuration."""
         self.compaction.arm()
-        self._retain()
+        self._request_retention()
 
     def make_room(self) -> None:
         """Apply retention ahead of its time, if the disk is short of room."""
-        if self._loop.time() >= self._hurried_at + SHORT_CHECK_S and self.room.measure().is_short:
-            self._hurried_at = self._loop.time()
-            self._retain()
+        if self._loop.time() >= self._early_retention_at + SHORT_CHECK_S and self.room.measure().is_short:
+            self._early_retention_at = self._loop.time()
+            self._request_retention()
 
     def trim(self, offset: int, then: Callable[[Callable[[], int]], object], wanted: Callable[[], bool]) -> None:
         """``Log.delete_before`` as a disk job. It replaces a trim that waits."""
@@ -184,7 +184,7 @@ class Upkeep:
 
     def _trimmed(self, then: Callable[[Callable[[], int]], object], result: Callable[[], int]) -> None:
         then(result)
-        self._retain_the_rest()
+        self._continue_retention()
 
     def _free_if_short(self) -> None:
         """On a disk that is short of room, the files of deleted records go at once."""
@@ -194,7 +194,7 @@ class Upkeep:
             except StorageError as error:
                 log.warning("removal of deleted records of %s: %s", self._name, error)
 
-    def _retain_the_rest(self) -> None:
+    def _continue_retention(self) -> None:
         self._write_snapshots()
         if self._log.retention.unfinished:
             self._alarm.set(self._loop.time())
@@ -205,8 +205,8 @@ class Upkeep:
         if self._log.producer_state.snapshots.pending:
             self._write_snapshots()
         flush = self._log.config.flush
-        if self._late is None and (flush == "interval" or (flush == "os" and self._log.unsynced)):
-            self._sync_late()
+        if self._flush_timer is None and (flush == "interval" or (flush == "os" and self._log.unsynced)):
+            self._flush_if_due()
         if self.tiers is not None and self._log.active.base != self._checked_base:
             self._tiers_alarm.set(self._loop.time() + ROLLED_S)
 
@@ -252,27 +252,27 @@ class Upkeep:
     def _stop_timers(self) -> None:
         self._alarm.cancel()
         self._tiers_alarm.cancel()
-        if self._late is not None:
-            self._late.cancel()
-            self._late = None
+        if self._flush_timer is not None:
+            self._flush_timer.cancel()
+            self._flush_timer = None
         if self._retaining is not None:
             self._retaining.close()
             self._retaining = None
         self.compaction.close()
 
-    def _retention(self) -> None:
+    def _on_retention_timer(self) -> None:
         self._retain_at = self._loop.time() + RETENTION_CHECK_S
         if not self._log.resting:
             self._alarm.set(self._retain_at)
-        self._retain()
+        self._request_retention()
 
-    def _retain(self) -> None:
+    def _request_retention(self) -> None:
         """A new setting comes for all partitions of a topic at once, so they take turns."""
         if self._retaining is None:
             self._retaining = Line(self._pacer, self._loop)
-            self._retaining.call(self._retain_some)
+            self._retaining.call(self._queue_retention_if_due)
 
-    def _retain_some(self) -> None:
+    def _queue_retention_if_due(self) -> None:
         self._retaining = None
         of, now_ms = self._log, self._now_ms()
         of.producers.expire(now_ms - of.config.producer_id_expiration_ms)
@@ -282,7 +282,7 @@ class Upkeep:
         except StorageError:
             due = True  # the job meets the error again, and still frees what it can
         if due:
-            self.jobs.add("retention", self._apply_retention, self._retained, urgent=False)
+            self.jobs.add("retention", self._apply_retention, self._retention_done, urgent=False)
 
     def _due_start(self) -> int:
         return -1 if self.tiers is None else self.tiers.due_start
@@ -296,13 +296,13 @@ class Upkeep:
         finally:
             self._free_if_short()
 
-    def _retained(self, result: Callable[[], None]) -> None:
+    def _retention_done(self, result: Callable[[], None]) -> None:
         try:
             result()
         except StorageError as error:
             self._retention_failed(error)
         else:
-            self._retain_the_rest()
+            self._continue_retention()
         self._moved(self._log.start_offset)
         if self.tiers is not None and self._log.failed is None:
             if self._log.unsynced:
@@ -335,7 +335,7 @@ class Upkeep:
             return
         try:
             if tiers.due_start > of.start_offset or of.retention.is_due(of.config, self._now_ms()):
-                self._retain()
+                self._request_retention()
         except StorageError as error:
             self._retention_failed(error)
 
@@ -345,10 +345,10 @@ class Upkeep:
         except StorageError as error:
             self._retention_failed(error)
 
-    def _sync_late(self) -> None:
-        self._late = None
+    def _flush_if_due(self) -> None:
+        self._flush_timer = None
         config = self._log.config
         if self._log.sync_due(self._now_ms()):
             self._syncer.background()
         if config.flush == "interval" and self._log.synced_end < self._log.end_offset:
-            self._late = self._loop.call_later(config.flush_ms / 1000, self._sync_late)
+            self._flush_timer = self._loop.call_later(config.flush_ms / 1000, self._flush_if_due)

@@ -46,14 +46,14 @@ class Confirmation:
 
     def __init__(self, cluster: View) -> None:
         self._cluster = cluster
-        self._alone = not cluster.config.cluster.voters
+        self._single_node = not cluster.config.cluster.voters
         self._lease_s = cluster.config.controller.session_ms / 2000
-        self._until = 0.0
+        self._lease_end = 0.0
         # When the last question that led to a confirmation was asked.
         self._confirmed_at = -1.0
         self._asked_at = -ASK_S
         # When the first question since the last confirmation was asked.
-        self._wanted_at: float | None = None
+        self._unanswered_since: float | None = None
         # Whether the last question was answered within PROMPT_S.
         self._prompt = True
         self._asking: asyncio.Task[bool] | None = None
@@ -61,16 +61,16 @@ class Confirmation:
     @property
     def confirmed(self) -> bool:
         """Whether a confirmation holds at this moment."""
-        return self._alone or self._cluster.loop.time() < self._until
+        return self._single_node or self._cluster.loop.time() < self._lease_end
 
     @property
     def unanswered_s(self) -> float:
         """For how long questions have brought no confirmation."""
-        return 0.0 if self._wanted_at is None else self._cluster.loop.time() - self._wanted_at
+        return 0.0 if self._unanswered_since is None else self._cluster.loop.time() - self._unanswered_since
 
     def since(self, began: float) -> bool:
         """Whether a confirmation has held at some moment since ``began``."""
-        return self._alone or self._until >= began
+        return self._single_node or self._lease_end >= began
 
     def soon(self, began: float) -> bool:
         """Whether no confirmation has held since ``began``, but one is likely within ``PROMPT_S``."""
@@ -81,23 +81,23 @@ class Confirmation:
 
     def keep(self) -> None:
         """Renew the confirmation before it runs out; the fetch that calls this does not wait for the answer."""
-        if self._alone or self._asking is not None:
+        if self._single_node or self._asking is not None:
             return
         now = self._cluster.loop.time()
-        if now > self._until - self._lease_s / 2 and now > self._asked_at + AGAIN_S:
+        if now > self._lease_end - self._lease_s / 2 and now > self._asked_at + AGAIN_S:
             self._ask_now(ASK_S)
 
     def _ask_now(self, timeout_s: float) -> asyncio.Task[bool]:
         self._asked_at = self._cluster.loop.time()
-        if self._wanted_at is None:
-            self._wanted_at = self._asked_at
+        if self._unanswered_since is None:
+            self._unanswered_since = self._asked_at
         self._asking = self._cluster.spawn(self._ask(timeout_s))
         return self._asking
 
     async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
         """Wait for a confirmation, one asked for after ``began`` if that is given; False if it takes too long."""
         deadline = self._cluster.loop.time() + timeout_s
-        while not (self.confirmed if began is None else self._alone or self._confirmed_at >= began):
+        while not (self.confirmed if began is None else self._single_node or self._confirmed_at >= began):
             left = deadline - self._cluster.loop.time()
             if left <= 0:
                 return False
@@ -126,7 +126,7 @@ class Confirmation:
                 return False
             if not await cluster.wait_applied(quorum.committed, timeout_s):
                 return False
-            self._until, self._confirmed_at, self._wanted_at = began + self._lease_s, began, None
+            self._lease_end, self._confirmed_at, self._unanswered_since = began + self._lease_s, began, None
             prompt = cluster.loop.time() <= began + PROMPT_S
             return True
         except (LaneError, KafkaError):

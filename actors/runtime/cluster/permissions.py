@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ...settings.sections import AclsSection
 
 # JSON log lines show this name, and users filter by it.
-log: logging.Logger = logging.getLogger("logeion.actors.runtime.rights")
+log: logging.Logger = logging.getLogger("logeion.actors.runtime.permissions")
 
 TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER
 TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
@@ -66,7 +66,7 @@ class Access:
             self._begin(image)
 
     def allows(self, principal: str, host: str, operation: int, kind: int, name: str | None) -> bool:
-        """Whether the client has this right; without a name, whether it has the right for any resource of the type."""
+        """Whether the client has this permission; without a name, whether it has it for any resource of the type."""
         key = (principal, host, operation, kind, name)
         allowed = self._decisions.get(key)
         if allowed is None:
@@ -80,21 +80,23 @@ class Access:
                 self._decisions[key] = allowed
         return allowed
 
-    def denial(self, rights: Permissions, operation: Operation, kind: ResourceType, name: str) -> KafkaError | None:
-        """``Permissions.denial`` for Produce and Fetch: a right that was used before costs one look-up."""
-        if self._decisions.get((rights.principal, rights.host, operation, kind, name)):
+    def denial(
+        self, permissions: Permissions, operation: Operation, kind: ResourceType, name: str
+    ) -> KafkaError | None:
+        """``Permissions.denial`` for Produce and Fetch: a permission that was used before costs one look-up."""
+        if self._decisions.get((permissions.principal, permissions.host, operation, kind, name)):
             return None
-        return rights.denial(operation, kind, name)
+        return permissions.denial(operation, kind, name)
 
     def refuse(self, principal: str, host: str, operation: Operation, kind: ResourceType, name: str) -> KafkaError:
         """Log a denial, and return its error. The error has no name: a client may know only the id of a topic."""
         self.denials += 1
-        right, what = operation.name, kind.name.lower().replace("_", " ")
-        if self._log_limit.due(f"{principal} {host}", f"{right} {what}"):
+        permission, what = operation.name, kind.name.lower().replace("_", " ")
+        if self._log_limit.due(f"{principal} {host}", f"{permission} {what}"):
             log.warning(
-                "denied: %r at %s lacks the %s permission on %s %r", principal, host, right, what, name[:NAME_MAX]
+                "denied: %r at %s lacks the %s permission on %s %r", principal, host, permission, what, name[:NAME_MAX]
             )
-        return _ERRORS[kind](f"{principal[:NAME_MAX]} lacks the {right} permission on this {what}")
+        return _ERRORS[kind](f"{principal[:NAME_MAX]} lacks the {permission} permission on this {what}")
 
 
 class Permissions(NamedTuple):
@@ -105,17 +107,17 @@ class Permissions(NamedTuple):
     host: str = ""
 
     def allows(self, operation: Operation, kind: ResourceType, name: str | None = CLUSTER_NAME) -> bool:
-        """Whether the client has this right. Nothing is logged, so lists are filtered with this method."""
+        """Whether the client has this permission. Nothing is logged, so lists are filtered with this method."""
         return self.access is None or self.access.allows(self.principal, self.host, operation, kind, name)
 
     def denial(self, operation: Operation, kind: ResourceType, name: str = CLUSTER_NAME) -> KafkaError | None:
-        """The error to answer if the client lacks this right; the denial is logged."""
+        """The error to answer if the client lacks this permission; the denial is logged."""
         if self.access is None or self.allows(operation, kind, name):
             return None
         return self.access.refuse(self.principal, self.host, operation, kind, name)
 
     def creation_denial(self, topic: str) -> KafkaError | None:
-        """The error if the client may not create this topic. The right on the cluster counts for all topics."""
+        """The error if the client may not create this topic. The permission on the cluster counts for all topics."""
         return None if self.allows(CREATE, CLUSTER) else self.denial(CREATE, TOPIC, topic)
 
     def operations(self, kind: ResourceType, name: str = CLUSTER_NAME) -> int:

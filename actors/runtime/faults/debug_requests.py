@@ -80,7 +80,7 @@ class DebugRequests:
         return [(lane, lane.peer) for lane in lane_table.lanes() if lane.peer is not None] if lane_table else []
 
     def _owed(self) -> dict[str, int]:
-        """The askers count, so the figure is right also for an actor that hangs."""
+        """The senders of requests count them, so the metric is also correct for an actor that hangs."""
         owed: Counter[str] = Counter()
         for lane, peer in self._lanes():
             if lane.unanswered and peer.node == self._shell.spec.node:

@@ -1,7 +1,7 @@
 """The reserve file of a data directory: space that no other program can take.
 
-A start, a deletion and a decision of the Controller each write a few blocks. If the disk has none, the writer cuts a
-piece off this file. The pieces are small, because the program that has filled the disk takes what is left of each.
+A start, a deletion and a decision of the Controller each write a few blocks. If the disk has none, the writer truncates
+this file a little. The steps are small, because the program that has filled the disk takes what is left of each.
 A start after a crash also copies the journals into the segments, so the file has a part for each worker's journals.
 The file begins with its full size without these parts. The rest is allocated, or else random, so that no file system
 compresses it.

@@ -82,7 +82,7 @@ class ActorLoop(asyncio.AbstractEventLoop):
         self._writers.clear()
 
     def work(self) -> Work:
-        """The actor's figures."""
+        """The actor's metrics."""
         held = sum(1 for _, arguments in self.scope.held or () if frames_in(arguments))
         return Work(self.scope.worked_before_s + self.scope.worked_s, held, self.paused)
 

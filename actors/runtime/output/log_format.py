@@ -54,13 +54,13 @@ def formatter(kind: str, actor: str) -> logging.Formatter:
 
 
 def printable(text: str) -> str:
-    """Escape the characters of a peer's text that would end a line, steer a terminal or cut a C string short."""
+    """Escape the characters of a peer's text that would end a line, control a terminal or truncate a C string."""
     if text.isprintable():
         return text
     return "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
 
 
-def _speaker(process: str) -> str:
+def _current_actor_name(process: str) -> str:
     """The actor whose code runs now, if this process has several."""
     running = current_actor()
     return process if running is None else running.actor
@@ -72,7 +72,7 @@ class _TextFormatter(logging.Formatter):
         self._actor = actor
 
     def formatMessage(self, record: logging.LogRecord) -> str:
-        return super().formatMessage(record) + printable(f"{_speaker(self._actor)} {record.message}")
+        return super().formatMessage(record) + printable(f"{_current_actor_name(self._actor)} {record.message}")
 
 
 class _JsonFormatter(logging.Formatter):
@@ -86,7 +86,7 @@ class _JsonFormatter(logging.Formatter):
         line: dict[str, Any] = {
             "ts": round(record.created, 6),
             "level": record.levelname.lower(),
-            "actor": _speaker(self._actor),
+            "actor": _current_actor_name(self._actor),
             "logger": record.name,
             "event": record.getMessage(),
             **getattr(record, "structure", {}),

@@ -16,7 +16,7 @@ from ..loop.actor_loop import current_actor
 from .recent import Recent
 
 LINES_MAX, TEXT_MAX, SUMMARY_MAX = 1_000, 4_000, 300
-# The text of an exception may quote bytes of a record or of a key. The quote may be cut short.
+# The text of an exception may quote bytes of a record or of a key. The quote may be truncated.
 _BYTES = re.compile(r"""(?<![\w'"./-])b(?:'(?:[^'\\\n]|\\.)*'?|"(?:[^"\\\n]|\\.)*"?)""")
 _PACKS = msgspec.msgpack.Decoder(list[tuple[int, tuple[str, Line]]])
 

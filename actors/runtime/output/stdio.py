@@ -34,7 +34,7 @@ class Outlet(io.RawIOBase):
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        # Lines that were dropped since the last one that got through, and whether that one was cut short.
+        # Lines that were dropped since the last one that got through, and whether that one was truncated.
         self._missing = 0
         self._torn = False
         # Makes the note about dropped lines, which goes before the next line that gets through.

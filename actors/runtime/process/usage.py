@@ -12,7 +12,7 @@ BLOCK = 512
 
 
 def usage() -> Usage:
-    """The figures of this process since its start."""
+    """The metrics of this process since its start."""
     used = resource.getrusage(resource.RUSAGE_SELF)
     try:
         # Since Linux 6.2 the size of this directory is the number of its entries.

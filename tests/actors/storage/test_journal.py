@@ -150,7 +150,9 @@ def test_deleted_records_leave_the_journal_within_a_minute_and_the_others_stay_d
     world.system.waits_for_disk = not syncing
     other.produce(b"stays")
     world.system.loop.run()
-    assert other.syncer.runs == syncing and any(b"secret" in file.data for file in world.disk.names.values())
+    assert other.syncer.sync_in_progress == syncing and any(
+        b"secret" in file.data for file in world.disk.names.values()
+    )
     world.system.loop.pass_time(LATE_S / 2)
     wait(world, MAX_AGE_S * RENEWALS_BY + 1)
     assert world.system.loop.time() < 60 and not any(b"secret" in file.data for file in world.disk.names.values())

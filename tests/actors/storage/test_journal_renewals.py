@@ -34,7 +34,7 @@ def renewing(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"before")
     world.system.loop.pass_time(MAX_AGE_S * RENEWALS_BY)
-    assert replica.syncer.runs
+    assert replica.syncer.sync_in_progress
     return replica
 
 

@@ -326,7 +326,7 @@ def test_a_sync_is_overdue_while_it_hangs() -> None:
     world.system.loop.now = 100.0
     replica.produce()
     world.system.loop.run()
-    assert replica.syncer.runs and not replica.syncer.overdue
+    assert replica.syncer.sync_in_progress and not replica.syncer.overdue
     world.system.loop.now += 11
     assert replica.syncer.overdue
     world.go_on()
