@@ -233,15 +233,15 @@ class Sender:
             self._placement.recount()
             await self._see_to_metadata(now)
             await self._send_ready()
-            await self._wait_for_work()
+            await self._wait_for_work(now)
 
-    async def _wait_for_work(self) -> None:
+    async def _wait_for_work(self, looked_at: float) -> None:
+        """A retry that has become due since ``looked_at`` may not be sent yet, so it also ends the wait."""
         if self.wake.is_set():
             await asyncio.sleep(0)  # callbacks that keep sending must not block the loop
         else:
-            now = clock.now()
-            wake_at = self._accumulator.next_wake(now)
-            timer = None if wake_at is None else clock.Timer(max(wake_at, now + 0.001), self.wake.set)
+            wake_at = self._accumulator.next_wake(looked_at)
+            timer = None if wake_at is None else clock.Timer(max(wake_at, clock.now() + 0.001), self.wake.set)
             try:
                 await self.wake.wait()
             finally:

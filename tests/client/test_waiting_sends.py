@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from logeion.client.blocking import producer as blocking
-from logeion.client.errors import BufferFullError
+from logeion.client.errors import BufferFullError, ConnectionLostError
 from logeion.client.producer import producer as core
 from tests.client.test_producer import FakeBroker, run, until
 
@@ -57,6 +57,30 @@ def test_callers_that_begin_to_wait_during_a_request_share_the_next() -> None:
             broker.answer()
             await asyncio.wait_for(asyncio.gather(*sends), 5)
             assert [len(records) for _, records in broker.batches] == [2, 9]
+
+    run(work)
+
+
+def test_a_retry_that_becomes_due_just_before_the_sender_waits_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:
+    broker = FakeBroker()
+
+    async def work() -> None:
+        async with broker.started(delivery_timeout_ms=10_000) as producer:
+            broker.hold = True
+            send = asyncio.create_task(producer.send("t", b""))
+            await until(lambda: broker.held)
+            (batch,), send_ready = producer._accumulator.unsettled(), producer._sender._send_ready
+
+            async def send_and_stall() -> None:
+                await send_ready()
+                if not producer._sender.wake.is_set():
+                    await asyncio.sleep(1)  # beyond the backoff, as if another thread held the interpreter
+
+            monkeypatch.setattr(producer._sender, "_send_ready", send_and_stall)
+            broker.hold = False
+            broker.held[0][0].set_exception(ConnectionLostError("lost"))
+            await asyncio.wait_for(send, 5)
+            assert batch.tries == 2
 
     run(work)
 
