@@ -3,15 +3,45 @@
 from __future__ import annotations
 
 import random
+import struct
 import zlib
 from collections.abc import Callable
-
-# Its wheels use Python's stable ABI, so a new Python needs no new release.
-from murmurhash2 import murmurhash2
+from functools import lru_cache
 
 Partitioner = Callable[[bytes, int], int]
 
 _SEED = 0x9747B28C
+_M = 0x5BD1E995
+_MASK = 0xFFFFFFFF
+
+
+@lru_cache(maxsize=65536)
+def _hash_in_python(data: bytes, seed: int) -> int:
+    size = len(data)
+    value = seed ^ size
+    words = size >> 2
+    for word in struct.unpack_from(f"<{words}I", data):
+        word = word * _M & _MASK
+        word ^= word >> 24
+        value = (value * _M & _MASK) ^ (word * _M & _MASK)
+    rest = data[words << 2 :]
+    if rest:
+        value = (value ^ int.from_bytes(rest, "little")) * _M & _MASK
+    value ^= value >> 13
+    value = value * _M & _MASK
+    return value ^ value >> 15
+
+
+def _fastest_hash() -> Callable[[bytes, int], int]:
+    """setup.cfg asks for the library only on common platforms, because it needs Rust where it has no wheel."""
+    try:
+        from murmurhash2 import murmurhash2
+    except ImportError:
+        return _hash_in_python
+    return murmurhash2
+
+
+_hash = _fastest_hash()
 
 
 def murmur2(data: bytes) -> int:
@@ -20,12 +50,12 @@ def murmur2(data: bytes) -> int:
     >>> murmur2(b"user-1234567890ab")
     752553288
     """
-    return murmurhash2(bytes(data), _SEED)
+    return _hash(bytes(data), _SEED)
 
 
 def by_murmur2(key: bytes, partitions: int) -> int:
     """A key's partition in Java clients and kafka-python: the hash without its sign, modulo the partitions."""
-    return (murmurhash2(key if type(key) is bytes else bytes(key), _SEED) & 0x7FFFFFFF) % partitions
+    return (_hash(key if type(key) is bytes else bytes(key), _SEED) & 0x7FFFFFFF) % partitions
 
 
 def by_crc32(key: bytes, partitions: int) -> int:

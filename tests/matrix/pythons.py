@@ -46,7 +46,7 @@ def lowest() -> list[str]:
         bounds = [specifier.version for specifier in requirement.specifier if specifier.operator == ">="]
         if not bounds:
             raise SetupError(f"{requirement} needs a lower bound (>=) in setup.cfg")
-        pins.append(f"{requirement.name}=={bounds[0]}")
+        pins.append(f"{requirement.name}=={bounds[0]}" + (f"; {requirement.marker}" if requirement.marker else ""))
     return pins
 
 
