@@ -1,5 +1,6 @@
-"""Finds the packages, and compiles the hot path if LOGEION_BUILD is `compiled`. All else is in setup.cfg."""
+"""Finds the packages and the description, and compiles if LOGEION_BUILD is `compiled`. All else is in setup.cfg."""
 
+import re
 import shutil
 import sys
 from pathlib import Path
@@ -33,6 +34,13 @@ class Wheel(bdist_wheel):
         super().run()
 
 
+def description() -> str:
+    """The README for a package index, where relative links would be broken. Links keep their text, and images go."""
+    readme = Path("README.md").read_text(encoding="utf-8")
+    link = r"\[([^\]]*)\]\((?!https?:|#)[^)\s]+\)"
+    return re.sub(rf"(?<!\w){link}", r"\1", re.sub(rf"!{link}\n*", "", readme))
+
+
 # logeion/actors and logeion/client are symbolic links. pip unpacks a ZIP without links, and some clones have none.
 unlinked = [name for name in ("actors", "client") if not Path("logeion", name).is_dir()]
 beside = [f"logeion.{package}" for name in unlinked for package in find_packages(include=[name, f"{name}.*"])]
@@ -42,6 +50,7 @@ try:
     if compiled and (reason := support.obstacle()):
         raise builds.BuildError(reason)
     setup(
+        long_description=description(),
         packages=[*find_packages(include=["logeion", "logeion.*"]), *beside],
         package_dir={f"logeion.{name}": name for name in unlinked},
         cmdclass={"bdist_wheel": Wheel},

@@ -133,7 +133,13 @@ def build_wheel(files: list[Path], into: Path, **variables: str) -> Path:
 def wheel_faults(files: list[Path]) -> Iterator[str]:
     with tempfile.TemporaryDirectory() as scratch:
         wheel = build_wheel(files, Path(scratch), LOGEION_BUILD="plain")
-        names = set(zipfile.ZipFile(wheel).namelist())
+        with zipfile.ZipFile(wheel) as archive:
+            names = set(archive.namelist())
+            (metadata,) = (archive.read(name).decode() for name in names if name.endswith(".dist-info/METADATA"))
+    if FENCE.findall(metadata) != FENCE.findall((ROOT / "README.md").read_text(encoding="utf-8")):
+        yield "the wheel's description does not have the README's examples"
+    for target in re.findall(r"\]\((?!https?:|#)([^)]*)", FENCE.sub("", metadata)):
+        yield f"the wheel's description has a relative link to {target}"
     for name in IN_WHEEL:
         if name not in names:
             yield f"the wheel lacks {name}"
