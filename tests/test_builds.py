@@ -274,6 +274,7 @@ def test_what_a_host_lacks_is_named_and_it_gets_no_advice_to_compile(monkeypatch
     monkeypatch.setattr(name, value)
     assert reason in support.obstacle()
     assert support.advice("plain (nothing has been compiled)") == ""
+    assert support.advice("none (nothing has been compiled)") == "unset LOGEION_BUILD"
 
 
 def test_a_client_decodes_a_large_answer_with_the_installed_build():
@@ -317,7 +318,9 @@ def test_an_unknown_build_is_refused(tmp_path, monkeypatch):
     monkeypatch.setenv(builds.VARIABLE, "fast")
     done = run_logeion("up", "--data", str(tmp_path), "--port", "0", "--admin-port", "0")
     assert done.returncode == 1 and "must be compiled, plain or empty" in done.stderr
-    assert "problem  build" in run_logeion("doctor", "--host-only").stdout
+    monkeypatch.setenv("CC", "no-such-compiler")
+    said = run_logeion("doctor", "--host-only").stdout
+    assert "problem  build" in said and "unset" in said and "compile`" not in said
 
 
 def test_a_type_error_is_found_also_in_a_removed_log(tmp_path, logs_of_nodes):

@@ -40,6 +40,8 @@ def obstacle() -> str:
 
 def advice(build: str) -> str:
     """What to do about a build that ``describe`` has named. Empty if it is compiled, or has to be plain."""
+    if build.startswith("none"):
+        return f"unset {builds.VARIABLE}" + ("" if obstacle() else ", or run `logeion compile`")
     if build.startswith("plain") and f"{builds.VARIABLE}=plain" not in build and not obstacle():
         return "to save CPU, run `logeion compile` and restart the node"
     return ""

@@ -54,7 +54,7 @@ def of_host(where: str, host: HostFacts, *, has_data: bool = True) -> Iterator[F
     advice = "answers are late at this load: stop other work, or add cores"
     yield _judged(where, "load", found, advice, warning=host.load > LOAD_A_CORE * host.cores)
     if host.build.startswith("none"):
-        advice = "no node starts here: unset LOGEION_BUILD, or run `logeion compile`"
+        advice = f"no node starts here: {host.build_advice or 'unset LOGEION_BUILD'}"
         yield Finding(where, "build", "problem", host.build, advice)
     else:
         yield Finding(where, "build", "ok", host.build, host.build_advice)
