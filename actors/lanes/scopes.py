@@ -9,7 +9,7 @@ from typing import Any, Final
 
 
 class Scope:
-    """Calls an actor that has its process for itself. ``runtime.actor_scope`` has the scope of an actor in a worker.
+    """Calls an actor that has its process for itself. ``runtime.loop.actor_scope`` is for an actor in a worker.
 
     There is a method for each number of arguments that the hot path has, because ``*arguments`` is slow.
     """

@@ -67,11 +67,11 @@ class CompanionShell(Shell):
         dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._lost)
         try:
             async with asyncio.timeout_at(self.start_deadline):
-                return await reach(dial, self._is_ours, longest_s=RETRY_S)
+                return await reach(dial, self._has_same_epoch, longest_s=RETRY_S)
         except TimeoutError as error:
             self.lost(f"{name} of epoch {self.spec.epoch} does not answer", error)
 
-    def _is_ours(self, lane: Lane) -> bool:
+    def _has_same_epoch(self, lane: Lane) -> bool:
         """Whether the actor at the other end has the epoch of this start. A later one ends this actor."""
         peer = lane.peer
         assert peer is not None

@@ -51,7 +51,7 @@ def _node_socket(run_dir: Path) -> Path:
 TellSupervisor = Callable[[m.Message], None]
 
 
-def _nobody(message: m.Message) -> None:
+def _no_supervisor(message: m.Message) -> None:
     raise AssertionError(f"a resident tells the Supervisor {type(message).__name__}")
 
 
@@ -71,7 +71,7 @@ class Shell(Component):
     debug_requests: DebugRequests | None = None
     """Only an actor that is a process has one."""
 
-    def __init__(self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor = _nobody) -> None:
+    def __init__(self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor = _no_supervisor) -> None:
         """Only an actor that is a process gets ``tell_supervisor``."""
         super().__init__(system.loop)
         self.spec = spec
@@ -145,9 +145,9 @@ class Shell(Component):
         The exit code says whether another start may help. A bad configuration would fail the next start too, and so
         would a damaged file that is found while ``starting``.
         """
-        passing = isinstance(error.__cause__, OSError) and error.__cause__.errno in TRANSIENT
+        transient = isinstance(error.__cause__, OSError) and error.__cause__.errno in TRANSIENT
         expected = isinstance(error, ConfigError | StorageError)
-        final = isinstance(error, ConfigError) or (starting and expected and not passing)
+        final = isinstance(error, ConfigError) or (starting and expected and not transient)
         log.critical("actor ends actor=%s error=%s", self.spec.actor, error, exc_info=None if expected else error)
         with contextlib.suppress(OSError):
             hint = RESTORE if final and isinstance(error, StorageError) else ""
@@ -181,15 +181,19 @@ class Shell(Component):
         """Keep a lane to Node, and dial again each time Node restarts."""
         dial = partial(self.system.dial, _node_socket(self.spec.run_dir))
         self._kept = KeptLane(
-            self.loop, dial, on_open=self._met, on_message=self._on_node_message, on_closed=self._parted
+            self.loop,
+            dial,
+            on_open=self._node_connected,
+            on_message=self._on_node_message,
+            on_closed=self._node_disconnected,
         )
 
-    def _met(self, lane: Lane) -> None:
+    def _node_connected(self, lane: Lane) -> None:
         self.node_lane = lane
         lane.tell(self._state)
         self.on_node_lane()
 
-    def _parted(self, lane: Lane, reason: str) -> None:
+    def _node_disconnected(self, lane: Lane, reason: str) -> None:
         self.node_lane = None
         if self.debug_requests is not None:
             # The next Node does not know these faults, and would never end them.

@@ -99,12 +99,12 @@ class Compaction(Component):
             if self._has_long_history() and self._room() > 0:
                 self._log.roll()
                 self._soon = True
-            # A look that finds no work must not keep the log from resting.
+            # A check that finds no work must not keep the log from resting.
             if self._log.failed is not None or (self._may_fit() and is_due(self._log, self._now_ms())):
                 with Claim("a map of keys") as claim:
                     yield claim
                     steps = compaction(self._log, self._now_ms(), map_bytes=self._map_bytes)
-                    yield from self._while_room(self._off_loop(steps))
+                    yield from self._until_disk_full(self._off_loop(steps))
         except StorageError as error:
             log.warning("compaction of %s: %s", self._name, error)
             if self._log.failed is not None or isinstance(error, DamageError):
@@ -118,7 +118,7 @@ class Compaction(Component):
         """The same steps, with a disk job for each one that syncs."""
         results: list[Need | StorageError] = []
 
-        def ended(go_on: Callable[[], None], result: Callable[[], Need]) -> None:
+        def ended(resume: Callable[[], None], result: Callable[[], Need]) -> None:
             try:
                 results.append(result())
             except StorageError as error:
@@ -126,11 +126,11 @@ class Compaction(Component):
                 if self._log.failed is not None:
                     self._fatal(error)  # at once, because no request may meet a half-done swap
                     return
-            go_on()
+            resume()
 
-        def begin(go_on: Callable[[], None]) -> None:
+        def begin(resume: Callable[[], None]) -> None:
             step: Callable[[], Need] = partial(next, steps, None)
-            self._jobs.add("compaction", step, partial(ended, go_on), urgent=False, keeps_journal=True)
+            self._jobs.add("compaction", step, partial(ended, resume), urgent=False, keeps_journal=True)
 
         with closing(steps):
             for need in steps:
@@ -148,11 +148,11 @@ class Compaction(Component):
     def _may_fit(self) -> bool:
         return self.loop.time() >= self._too_little_until or self._room() > self._too_little
 
-    def _while_room(self, steps: Steps[None]) -> Steps[None]:
-        look_at = self.loop.time()
+    def _until_disk_full(self, steps: Steps[None]) -> Steps[None]:
+        check_at = self.loop.time()
         for step in steps:
-            if self.loop.time() >= look_at:
-                look_at = self.loop.time() + self.pacer.turn_s
+            if self.loop.time() >= check_at:
+                check_at = self.loop.time() + self.pacer.turn_s
                 if self._room() <= 0:
                     steps.close()
                     self._too_little = max(self._room(), 0) * MORE_ROOM

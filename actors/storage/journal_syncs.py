@@ -96,7 +96,7 @@ class JournalSyncs:
         # The members that are still to be renewed during this journal, and the journal's size when the next are due.
         self._to_renew: dict[Member, None] = {}
         self._due_bytes = 0
-        self._alarm = Alarm(system.loop, self._keep_pace)
+        self._alarm = Alarm(system.loop, self._renew_or_switch)
         self._waiting: list[Member] = []
         self._planned = False
         self._thread: Executor | None = None
@@ -124,7 +124,7 @@ class JournalSyncs:
             return False
         self._members[member], self._directory = of, directory
         self._to_renew[member] = None
-        self._plan_pace()
+        self._schedule_renewals()
         return True
 
     def link_next(self, of: Log) -> None:
@@ -204,7 +204,7 @@ class JournalSyncs:
         if size <= LOOP_BYTES and self._pace.is_quick():
             self._ended(journal, taken, self._pace.timed(partial(self._sync, journal)))
         else:
-            self._hand_over(journal, taken)
+            self._sync_in_thread(journal, taken)
 
     def _sync(self, journal: Journal) -> StorageError | None:
         try:
@@ -219,7 +219,7 @@ class JournalSyncs:
         if error is not None:
             self._give_up(error)
         elif journal.end >= self._due_bytes:
-            self._keep_pace()
+            self._renew_or_switch()
         if self._waiting and not self._planned:
             self._plan(LOOP_WAITS)
         for answer in answers:
@@ -242,7 +242,7 @@ class JournalSyncs:
 
     # From one journal to the next
 
-    def _keep_pace(self) -> None:
+    def _renew_or_switch(self) -> None:
         """Renew the logs that are due, or go on to the next journal."""
         if self._has_reached(1.0):
             self._switch()
@@ -251,9 +251,9 @@ class JournalSyncs:
                 del self._to_renew[member]
                 member.renew()
         if self._journal is not None:
-            self._plan_pace()
+            self._schedule_renewals()
 
-    def _plan_pace(self) -> None:
+    def _schedule_renewals(self) -> None:
         share = self._due_share()
         self._due_bytes = math.ceil(share * self._full_bytes)
         self._alarm.set(self._since + share * MAX_AGE_S)
@@ -291,7 +291,7 @@ class JournalSyncs:
 
     # Large turns, and a slow disk
 
-    def _hand_over(self, journal: Journal, taken: list[tuple[Member, Entry]]) -> None:
+    def _sync_in_thread(self, journal: Journal, taken: list[tuple[Member, Entry]]) -> None:
         loop = self._system.loop
         self._thread = self._thread or self._system.threads(1, "journal")
         future = self._thread.submit(self._sync_timed, journal)

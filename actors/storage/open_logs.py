@@ -6,7 +6,7 @@ from collections import OrderedDict
 from typing import Protocol
 
 # How many logs are asked to rest for one that opens.
-LOOKS = 32
+CANDIDATES_MAX = 32
 
 
 class Idle(Protocol):
@@ -32,7 +32,7 @@ class OpenLogs:
         """This log has opened its files, for the first time or again."""
         self._open[log] = None
         # Each log gets a second chance. If all are in use, the limit is exceeded.
-        for _ in range(min(2 * len(self._open), LOOKS) if len(self._open) > self.most else 0):
+        for _ in range(min(2 * len(self._open), CANDIDATES_MAX) if len(self._open) > self.most else 0):
             oldest, _ = self._open.popitem(last=False)
             if oldest is log or not oldest.rest():
                 self._open[oldest] = None

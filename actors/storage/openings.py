@@ -57,7 +57,7 @@ class Openings(Component):
         self._unused[actor] = None
         if not self._waiting:
             self._waiting = True
-            self.after(UNUSED_S, self._quiet)
+            self.after(UNUSED_S, self._open_one_if_idle)
 
     def forget(self, actor: Unopened) -> None:
         """This log needs no quiet moment any more."""
@@ -81,10 +81,10 @@ class Openings(Component):
             each_s = max((self.loop.time() - self._began) / count, TURN_S / TOGETHER)
             self._turn(math.ceil(TURN_S / each_s))
 
-    def _quiet(self) -> None:
+    def _open_one_if_idle(self) -> None:
         if self._unused and not self._turning and not self._busy():
             actor, _ = self._unused.popitem(last=False)
             run_as(actor.loop, actor.open_now)
         self._waiting = bool(self._unused)
         if self._waiting:
-            self.after(PAUSE_S, self._quiet)
+            self.after(PAUSE_S, self._open_one_if_idle)

@@ -119,12 +119,12 @@ class SharedSyncs:
         topic_of = attrgetter("log.topic")
         self._urgent: SyncOrder[Job] = SyncOrder(TURNS, LATE_S, topic_of)
         # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but no urgent sync.
-        self._unhurried: SyncOrder[Job] = SyncOrder(1, LATE_S, topic_of)
-        # The syncs that let a journal go. They must end in time, so they do not wait for the unhurried ones.
+        self._background: SyncOrder[Job] = SyncOrder(1, LATE_S, topic_of)
+        # The syncs that let a journal go. They must end in time, so they do not wait for the background syncs.
         self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S, topic_of)
         # A thousand logs may roll at once. The other logs do not queue behind them.
         self._rolled: SyncOrder[Job] = SyncOrder(TURNS, ROLLED_LATE_S, topic_of, ROLLED_LOGS)
-        self._orders = (self._urgent, self._rolled, self._renewals, self._unhurried)
+        self._orders = (self._urgent, self._rolled, self._renewals, self._background)
         self._futures: dict[Turn[Job], list[Future[list[_Took]]]] = {}
         # The jobs that threads have finished and the loop has not collected yet.
         self._done: deque[Job] = deque()
@@ -143,7 +143,7 @@ class SharedSyncs:
 
     def add(self, job: Job, *, rolled: bool = False) -> None:
         """Sync this log with all others that wait. A log has one job at a time."""
-        (self._unhurried if not job.urgent else self._rolled if rolled else self._urgent).waiting.append(job)
+        (self._background if not job.urgent else self._rolled if rolled else self._urgent).waiting.append(job)
         self._plan()
 
     def add_renewal(self, job: Job) -> None:
@@ -201,15 +201,15 @@ class SharedSyncs:
             self._threads = self._system.threads(3 * TURNS * SIDE_BY_SIDE + 1, "sync")
         handles = [job.handle for job in jobs if job.handle is not None]
         catches_up = len(jobs) >= BACKLOG and not any(late.syncs_all for late in turns.under_way)
-        may_sync_all = turns is not self._unhurried and (len(turns.under_way) == 1 or catches_up)
+        may_sync_all = turns is not self._background and (len(turns.under_way) == 1 or catches_up)
         if turns is self._urgent and len(jobs) <= len(self._rolled.waiting):
             may_sync_all = False  # a syncfs would wait for the files of all logs that have rolled
         files = len(jobs) * (ROLLED_FILES if turns is self._rolled else 1)
-        if may_sync_all and self._can_sync_all(jobs, handles[0].directory) and self._is_worth_it(files):
+        if may_sync_all and self._can_sync_all(jobs, handles[0].directory) and self._syncfs_is_cheaper(files):
             self.journal.written.clear()
             turn.syncs_all = True
             works = [partial(self._sync_all, turn, handles[0].directory)]
-        elif len(jobs) == 1 or turns is self._unhurried:
+        elif len(jobs) == 1 or turns is self._background:
             works = [partial(self._sync_each, turn)]
         else:
             works = [partial(self._sync_each, turn, handles)]
@@ -227,7 +227,7 @@ class SharedSyncs:
             self._reliable[device] = self._files.can_sync_all(directory)
         return self._reliable[device]
 
-    def _is_worth_it(self, logs: int) -> bool:
+    def _syncfs_is_cheaper(self, logs: int) -> bool:
         if len(self.journal.written) > max(logs, WRITTEN_ALONG):
             return False
         dirty = self._files.dirty_bytes()

@@ -171,6 +171,7 @@ class StateWriter(Component):
     ) -> None:
         super().__init__(system.loop)
         # Batches are numbered; ``made`` is the newest. All up to ``done`` are committed or refused.
+        # These are not offsets. ``done <= made``, and they are equal when no batch is pending.
         self.made: int = 0
         self.done: int = 0
         # Batches are built and sent by the jobs of this line, in their order, large ones in steps.

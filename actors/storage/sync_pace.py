@@ -19,8 +19,8 @@ T = TypeVar("T")
 LATE_S = 0.25
 # How long the loop may be held up by syncs.
 LOOP_S: Final = 0.005
-# After one sync has held the loop for ``LOOP_S``, threads do all syncs for ``SHUN`` times as long.
-SHUN: Final = 20
+# After one sync has held the loop for ``LOOP_S``, threads do all syncs for ``BACKOFF_FACTOR`` times as long.
+BACKOFF_FACTOR: Final = 20
 
 
 class SyncPace:
@@ -44,5 +44,5 @@ class SyncPace:
         took = self._time() - began
         self.times.note(took, began, awaited=True)
         if took > LOOP_S:
-            self._slow_until = began + SHUN * took
+            self._slow_until = began + BACKOFF_FACTOR * took
         return result

@@ -51,9 +51,10 @@ class ClusterView(Component):
         self.cut_off_from: list[int] = []
         # Grows with every change of the image or of the processes that run here.
         self.changes: int = 0
-        # The epochs of the leaders that run on this host, as Node says.
+        # The leader epochs of the leaders that run on this host, as Node says. ``image`` comes from the Controller, so
+        # its epochs may be older or newer.
         self.leaders: dict[Key, int] = {}
-        # Has this partition's leader dialled as soon as one runs here; the dialler's.
+        # Requests a lane to this partition's leader, as soon as one runs here. The Gateway's dialler sets it.
         self.want_leader: Callable[[Key], None] = lambda key: None
         # The partitions that are offline here, and how often one was or ceased to be.
         self._offline: set[Key] = set()
@@ -69,7 +70,7 @@ class ClusterView(Component):
         self.suspicion: Suspicion = Suspicion(loop, lambda message: self.tell_node(message))
         self.limit_reports: LimitReports = LimitReports(loop, lambda message: self.tell_node(message))
         self.waiters: Waiters = Waiters(loop)
-        # The offsets of the metadata log that tasks wait for.
+        # The offsets of the metadata log that tasks wait for, as a heap. Each is removed once ``applied`` reaches it.
         self._awaited: list[int] = []
         self._controller: Lane | None = None
 
@@ -92,7 +93,7 @@ class ClusterView(Component):
 
     @property
     def shown(self) -> tuple[int, int, int]:
-        """What Metadata responses depend on: one that was cached while this was the same is still right."""
+        """What Metadata responses depend on: one that was cached while this was the same is still valid."""
         return self.image.version, self._offline_changes, self.controller_id
 
     def advertised(self, local: tuple[str, int]) -> tuple[str, int]:

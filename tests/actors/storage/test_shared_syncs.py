@@ -13,7 +13,7 @@ import pytest
 from logeion.actors.runtime.system import System
 from logeion.actors.storage import shared_syncs
 from logeion.actors.storage.shared_syncs import SharedSyncs
-from logeion.actors.storage.sync_pace import SHUN
+from logeion.actors.storage.sync_pace import BACKOFF_FACTOR
 from logeion.actors.storage.syncer import LogSyncer
 from logeion.log.disk.files import Files
 from logeion.log.log import Log
@@ -406,7 +406,7 @@ def test_a_slow_disk_holds_up_the_loop_once_and_then_only_threads(world, monkeyp
     assert [replica.ends for replica in served] == [[2], []]
     world.go_on()
     assert [replica.ends for replica in served] == [[2]] * 2 and not world.syncs.may_sync_in_loop()
-    loop.now += 0.1 * SHUN
+    loop.now += 0.1 * BACKOFF_FACTOR
     assert world.syncs.may_sync_in_loop()
 
 
