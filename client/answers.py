@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import sys
+import threading
 from collections import deque
 from collections.abc import Iterable
-from functools import cache
 from typing import Any
 
 from logeion.wire import records as wire
@@ -22,6 +22,8 @@ DEFERRED_PER_RECORD = 4
 DEFERRED_RECORDS_MIN, DEFERRED_RECORDS_MAX = 16, 16_384
 # Loading the compiled decoder pays from this size of a response on.
 COMPILED_FROM_BYTES = 16 * 1024
+# Never released. A second thread could find the compiled module half initialised, so it decodes plain meanwhile.
+_first_load = threading.Lock()
 
 
 class Piece:
@@ -141,11 +143,10 @@ class Answer:
 
 def prepare_decoder(size: int) -> None:
     """Call this before so many bytes are decoded. A program that reads little never looks for compiled code."""
-    if size >= COMPILED_FROM_BYTES:
+    if size >= COMPILED_FROM_BYTES and _first_load.acquire(blocking=False):
         _load_decoder()
 
 
-@cache
 def _load_decoder() -> None:
     from logeion import builds
 

@@ -10,6 +10,7 @@ from typing import Any, Generic, TypeVar, Unpack
 from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartitionError
 
 from .. import clock, crashes, telemetry
+from ..answers import Piece
 from ..arguments import checked_argument, checks_arguments
 from ..consumer import starts
 from ..consumer.closing import Closing
@@ -369,7 +370,21 @@ class Subscriber(Generic[K, V]):
         self._handout.report_damage()
         if self.ready and self._life.rules.hands_out:
             return  # left over from before a rebalance
-        for position, records in await self._consumer.getchunks(idle=idle, public=self._handout.public):
+        self._queue(await self._consumer.getchunks(idle=idle, public=self._handout.public))
+
+    def can_top_up(self, count: int) -> bool:
+        """Internal: whether fewer than ``count`` records are ready only because a piece was full."""
+        reads_on = self._consumer.is_in_round and self._life.state is State.READING
+        return reads_on and sum(some for at, some in self._handout.counts().items() if not at.gone) < count
+
+    async def top_up(self, count: int) -> None:
+        """Internal: makes ``count`` records ready, if they are fetched. Waits for no broker."""
+        while self.can_top_up(count):
+            self._queue(self._consumer.decode(Piece(), self._handout.public))
+            await asyncio.sleep(0)
+
+    def _queue(self, chunks: list[tuple[Position, Any]]) -> None:
+        for position, records in chunks:
             self._readers.forget_unknown()
             self._handout.add(position, records)
             telemetry.CONSUMED.add(len(records), self._group or "", position.tp.topic)

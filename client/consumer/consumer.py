@@ -336,7 +336,7 @@ class Consumer:
                         self._put(anew)
             self._raise_trouble()
             piece = Piece(bounded=bounded)
-            if found := self._decode(piece, public):
+            if found := self.decode(piece, public):
                 return found
             if piece.is_full:  # of records before the position
                 continue
@@ -352,8 +352,13 @@ class Consumer:
                 break
         return []
 
-    def _decode(self, piece: Piece, public: Container[str] | None) -> list[tuple[Position, Any]]:
-        """Goes on with the round until the piece is full. Begins a new round if the old one has no records left."""
+    @property
+    def is_in_round(self) -> bool:
+        """Internal: whether the last piece has ended before each partition has handed out one fetch response."""
+        return bool(self._turns)
+
+    def decode(self, piece: Piece, public: Container[str] | None) -> list[tuple[Position, Any]]:
+        """Internal: goes on with the round until the piece is full. Begins a new round if the old one has no more."""
         found: list[tuple[Position, Any]] = []
         turns, is_new = self._turns, False
         while not piece.is_full:

@@ -195,7 +195,6 @@ class Handout(Generic[K, V]):
 
     def take(self) -> Record[K, V] | None:
         """The next record, or None. Records handed out before count as finished. Raises DecodeError."""
-        record: Record[K, V]
         in_use, life = self._in_use, self._life
         if len(in_use) == 1 and self._chunks and life.rules.hands_out and self.dead is None:
             # The usual case, without calls: the record follows the one that the program has just finished.
@@ -204,17 +203,18 @@ class Handout(Generic[K, V]):
                 life.asked_at = clock.now()
                 progress = position.progress
                 progress.finished = self.ends[position.tp] = progress.handed
-                record = records.popleft()
-                progress.handed = record.offset + 1
+                following: Record[K, V] = records.popleft()
+                progress.handed = following.offset + 1
                 in_use.add(position)  # a commit in another thread may just have removed it
-                return record
+                return following
         if in_use:
             self.finish()
         self.lacking = None
         while (chunk := self._chunk(RUN)) is not None:
             position, records, is_public, _ = chunk
+            tp = position.tp
             try:
-                record = records[0] if is_public else self._reads[position.tp.topic](position.tp, records[0])
+                record: Record[K, V] = records[0] if is_public else self._reads[tp.topic](tp, records[0])
             except (DecodeError, SchemaNeededError) as error:
                 if self._skip(chunk, error):
                     continue

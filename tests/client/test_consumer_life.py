@@ -563,6 +563,16 @@ def test_a_wrong_argument_of_a_consumers_method_is_named(client, name):
             consumer.end_offsets(TopicPartition(name, 2))
 
 
+def test_a_large_max_records_is_met_from_several_pieces(node, client, name, monkeypatch):
+    monkeypatch.setattr("logeion.client.answers.PIECE_RECORDS", 2)
+    with KafkaConsumer(name, bootstrap_servers=node.bootstrap, group_id=name, auto_offset_reset="earliest") as consumer:
+        assert [sum(map(len, consumer.poll(HANG_S * 1000, max_records=5).values())) for _ in range(2)] == [5, 5]
+        consumer.commit()
+        assert sum(consumer.committed(tp) for tp in consumer.assignment()) == 10
+    with client.consume(name, until="end") as consumer:
+        assert [len(batch) for batch in consumer.batches(max_records=5, max_wait=0)] == [5, 5, 2]
+
+
 def test_topics_may_come_in_a_list(node, client, name):
     other = filled(client)
     with client.consume([name, logeion.Topic(other)], until="end") as consumer:

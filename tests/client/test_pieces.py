@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import threading
 from collections import deque
 from typing import Any
 from unittest import mock
@@ -233,6 +234,18 @@ def test_an_interrupt_in_the_decoder_loses_no_record():
             assert [record.offset for record in records.ready_batch(500)] == [*range(1, 200)]
 
     run(work())
+
+
+def test_only_one_thread_loads_the_compiled_decoder(monkeypatch):
+    def load_beside_another_thread():
+        if load.call_count == 1:
+            (other := threading.Thread(target=answers.prepare_decoder, args=[2**20])).start()
+            other.join()
+
+    monkeypatch.setattr(answers, "_first_load", threading.Lock())
+    with mock.patch("logeion.builds.load_decoder", side_effect=load_beside_another_thread) as load:
+        answers.prepare_decoder(2**20)
+    assert load.call_count == 1
 
 
 class LongPolls(FakeCluster):

@@ -319,7 +319,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         until = clock.now() + timeout_ms / 1000
         core.finish()
         self._commit_when_due(core)
-        while not (rows := core.ready_batch(max_records or self._max_poll_records)):
+        while not (rows := self._ready_batch(core, max_records or self._max_poll_records)):
             left_s = until - clock.now()
             if left_s < -0.001:
                 break
@@ -331,6 +331,12 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             found.setdefault(TopicPartition(row.topic, row.partition), []).append(row)
         self._spans.begin_batch(rows)
         return found
+
+    def _ready_batch(self, core: Subscriber[Any, Any], most: int) -> list[Any]:
+        if core.can_top_up(most):
+            with translated(), self._closing:
+                self._background.run(core.top_up(most))
+        return core.ready_batch(most)
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         return self
