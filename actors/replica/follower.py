@@ -141,6 +141,7 @@ class FollowerService:
             durable=log.config.flush == "ack",
             wait_ms=settings.fetch_wait_ms,
             max_bytes=settings.fetch_max_bytes,
+            compacted=log.config.compact,
         )
         self.syncer: LogSyncer = LogSyncer(
             log, system, done=self._synced, fatal=fatal, inline_bytes=INLINE_BYTES, syncs=syncs
@@ -193,6 +194,7 @@ class FollowerService:
         """Use this effective configuration of the topic from now on."""
         config = LogConfig.from_topic(configs)
         self.log.configure(config)
+        self.machine.compacted = config.compact
         self._run(self.machine.set_durable(config.flush == "ack", self._time()))
         self.upkeep.configured()
 
@@ -326,10 +328,12 @@ class FollowerService:
                 self._trim(offset)
             case Truncate(offset=offset, below_watermark=below_watermark):
                 self._answer_in_job(partial(self._truncate, offset, below_watermark), self._finish_truncation)
-            case Reset(offset=offset):
-                self._answer_in_job(
-                    partial(self._reset, offset, offset < self.machine.acknowledged_end), self._finish_truncation
-                )
+            case Reset(offset=offset, stale=stale):
+                if stale:
+                    self._answer_in_job(partial(self._reset_stale, offset), self._finish_truncation)
+                else:
+                    loses = offset < self.machine.acknowledged_end
+                    self._answer_in_job(partial(self._reset, offset, loses), self._finish_truncation)
             case Skip():
                 self._skip(effect)
             case Dial(dial=dial):
@@ -437,6 +441,10 @@ class FollowerService:
         )
         if below_watermark:
             self._keep_committed(offset)
+        self.log.reset(offset)
+
+    def _reset_stale(self, offset: int) -> None:
+        log.info("%s begins anew at %d: its compacted log may be left from an earlier assignment", self.name, offset)
         self.log.reset(offset)
 
     def _skip(self, effect: Skip) -> None:

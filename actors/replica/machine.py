@@ -16,13 +16,14 @@ A follower may hold records of an old leader that the new leader lacks. It trunc
 A truncation removes committed records only if the leader lacks them, as after an unclean election. The follower first
 reports that loss (``_report_loss_first``), and keeps the records in a separate directory.
 
-The rules (F1 to F9 of docs/internals/replication.md):
+The rules (F1 to F9 and F11 of docs/internals/replication.md):
 
 - Messages of another *dial* (connection attempt) or another leader epoch are ignored (KAFKA-7786, KAFKA-13207).
 - The watermark in an answer that reports divergence is ignored (KAFKA-14704).
 - The log is never truncated to its own watermark, which may be behind the leader's (KIP-101).
 - A log whose end lies outside the leader's log begins anew at the leader's log start (KAFKA-9491).
 - A log that ends below the leader's local start begins anew at the remote end, with the state from the store.
+- A compacted log that may be left from an earlier assignment begins anew: it may have missed tombstones.
 - The watermark is the leader's, capped by this log's end, and falls only by a truncation.
 - With flush=ack the first fetch waits until the whole log is synced: the leader compares that fetch's durable end with
   the end that the last start had acknowledged.
@@ -110,9 +111,10 @@ class Truncate:
 
 @dataclass
 class Reset:
-    """Empty the log and begin anew at ``offset``; then call ``truncated``."""
+    """Empty the log and begin anew at ``offset``; then call ``truncated``. ``stale``: see F11; nothing is lost."""
 
     offset: int
+    stale: bool = False
 
 
 @dataclass
@@ -191,6 +193,7 @@ class ReplicaMachine:
         durable: bool,
         wait_ms: int = 30_000,
         max_bytes: int = 4_194_304,
+        compacted: bool = False,
     ) -> None:
         self.node = node
         self.incarnation = incarnation
@@ -210,6 +213,9 @@ class ReplicaMachine:
         self.durable: bool = durable
         self.wait_ms = wait_ms
         self.max_bytes = max_bytes
+        self.compacted: bool = compacted
+        # Whether the log may be left from an earlier assignment. False once a leader has continued it.
+        self._may_be_stale: bool = slice.adding
         # The number of the newest dial; messages of older dials are ignored.
         self.dial: int = 0
         self.connected_now: bool = False
@@ -262,6 +268,8 @@ class ReplicaMachine:
         effects: list[Effect] = []
         before = self._leader()
         self.slice = slice
+        if slice.adding != old.adding:
+            self._may_be_stale = slice.adding
         if old.throttle and slice.throttle and self._throttled_until > now:
             # The bytes that were fetched ahead count at the new rate.
             self._throttled_until = now + (self._throttled_until - now) * old.throttle / slice.throttle
@@ -328,7 +336,10 @@ class ReplicaMachine:
         elif answer.diverging_epoch >= 0:
             self._truncate_diverged(effects, answer)
             self._report_loss_first(effects, now)
+        elif self._may_be_stale and self._may_lack_tombstones(answer):
+            effects.append(Reset(answer.log_start, stale=True))
         else:
+            self._may_be_stale = False
             self._last_truncation = (-1, -1)
             self._leader_watermark, self._leader_start = answer.high_watermark, answer.log_start
             if size:
@@ -520,6 +531,14 @@ class ReplicaMachine:
             effects.append(Reset(answer.log_start))
             return
         effects.append(Truncate(offset, offset < self.acknowledged_end))
+
+    def _may_lack_tombstones(self, answer: LogFetched) -> bool:
+        """Whether the leader, whose log agrees with this one, may have compacted records above this log's end (F11).
+
+        Its high watermark is then above that end. So the ISR has all of this log, and this replica is not joining it.
+        """
+        can_lead = self.node in self.slice.isr or self.node in self.slice.elr
+        return self.compacted and not can_lead and self.log_start < self.end < answer.high_watermark
 
     def _out_of_range(self, effects: list[Effect], answer: LogFetched, now: float) -> None:
         if self.end < answer.log_start or self.end > answer.end:

@@ -80,6 +80,7 @@ def make_slice(
         epoch_gap=state.epoch_gap,
         journal=bool(image.features.get(JOURNAL)),
         tier_id=image.tier_id(state.topic_id),
+        adding=peers.node in state.adding,
     )
 
 

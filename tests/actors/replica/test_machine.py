@@ -581,3 +581,29 @@ def test_below_the_local_start_it_asks_the_store_ever_more_rarely_and_only_for_t
     machine.slice_changed(part(8), now)
     machine.connected(2, now)
     assert not machine.is_current(1)
+
+
+@pytest.mark.parametrize(
+    ("compacted", "state", "watermark"),
+    [
+        (False, {}, 50),
+        (True, {"adding": False}, 50),
+        (True, {"isr": [1, 2]}, 50),
+        (True, {"elr": [2]}, 50),
+        (True, {}, 30),
+    ],
+    ids=["not compacted", "not added", "in the ISR", "in the ELR", "has all committed records"],
+)
+def test_a_log_that_cannot_have_missed_tombstones_stays(compacted: bool, state: dict[str, Any], watermark: int) -> None:
+    added: dict[str, Any] = {"isr": [1], "adding": True, **state}
+    machine = follower([(3, 0)], 30, slice=part(**added), compacted=compacted)
+    fetching(machine)
+    assert machine.answered(1, answer(high_watermark=watermark), 500, 0.0) == [Append(1)]
+
+
+def test_a_running_follower_that_is_added_again_empties_its_compacted_log() -> None:
+    machine = follower([(3, 0)], 30, slice=part(6), compacted=True)
+    fetching(machine)
+    machine.slice_changed(part(isr=[1], adding=True), 0.0)
+    machine.connected(2, 0.0)
+    assert machine.answered(2, answer(high_watermark=50), 500, 0.0) == [Reset(0, stale=True)]

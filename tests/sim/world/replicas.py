@@ -229,7 +229,14 @@ class ReplicaProcess(LogProcess):
             if isinstance(effect, Commit):
                 self.look_again()
 
-        service._do = do
+        def reset_stale(offset: int) -> None:
+            # F11 lowers the watermark. The judge still checks that members of the ISR and ELR keep their records.
+            if (replica := self.world.judge.replicas.get((self.host, self.key))) is not None:
+                replica.high_watermark, replica.saved_watermark = 0, None
+            honest_reset(offset)
+
+        honest_reset = service._reset_stale
+        service._do, service._reset_stale = do, reset_stale
 
     @property
     def reign(self) -> int | None:
