@@ -24,13 +24,13 @@ def described(
         if progress is None:
             found.append(VoterState(voter=voter, end=raft.log.end, contact_ms=0))
             continue
-        contact_ms, blank = _silent(progress.contact, now), progress.blank_since is not None
+        contact_ms, blank = _ms_since(progress.contact, now), progress.blank_since is not None
         found.append(VoterState(voter=voter, end=progress.match, contact_ms=contact_ms, blank=blank))
     observers = []
     for node in nodes:
         if node not in raft.log.voters:
             end, at = followed.get(node, (-1, LONG_AGO))
-            observers.append(VoterState(voter=node, end=end, contact_ms=_silent(at, now)))
+            observers.append(VoterState(voter=node, end=end, contact_ms=_ms_since(at, now)))
     return QuorumDescribed(
         leader=raft.me,
         term=raft.term,
@@ -40,5 +40,5 @@ def described(
     )
 
 
-def _silent(since: float, now: float) -> int:
+def _ms_since(since: float, now: float) -> int:
     return -1 if since == LONG_AGO else int((now - since) * 1000)

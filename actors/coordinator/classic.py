@@ -117,7 +117,7 @@ class ClassicGroup:
         self._join_deadline = math.inf
         self._initial_limit: float | None = None
         """While set, the first rebalance of an empty group still gathers members, at most until then."""
-        self._initial_joined = False
+        self._joined_during_delay = False
         self._sync_deadline = math.inf
 
     # Join ---------------------------------------------------------------------------------------------------------
@@ -229,7 +229,7 @@ class ClassicGroup:
         self.members[member_id] = member
         if member.instance_id is not None:
             self.static[member.instance_id] = member_id
-        self._initial_joined = True
+        self._joined_during_delay = True
         self._rejoin(token, member, request, now, step)
 
     def _rejoin(self, token: Token, member: ClassicMember, request: m.JoinGroup, now: Now, step: Step) -> None:
@@ -266,7 +266,7 @@ class ClassicGroup:
         delay = self.settings.initial_rebalance_delay_ms / 1000
         if first and delay > 0:
             self._initial_limit = now.mono + timeout
-            self._initial_joined = False
+            self._joined_during_delay = False
             self._join_deadline = now.mono + min(delay, timeout)
         else:
             self._initial_limit = None
@@ -491,8 +491,8 @@ class ClassicGroup:
     def _join_overdue(self, now: Now, step: Step) -> None:
         if self._initial_limit is not None:
             delay = self.settings.initial_rebalance_delay_ms / 1000
-            if self._initial_joined and now.mono < self._initial_limit:
-                self._initial_joined = False
+            if self._joined_during_delay and now.mono < self._initial_limit:
+                self._joined_during_delay = False
                 self._join_deadline = min(now.mono + delay, self._initial_limit)
                 return
             self._initial_limit = None

@@ -40,6 +40,7 @@ class ConsumerMember(msgspec.Struct, kw_only=True):
     """Whether the member has reported ``owned`` as its own. Until then every answer contains the assignment: after a
     time-out, librdkafka does not ask for the lost answer again."""
     expires: float = math.inf
+    """When the member's session times out."""
     due: float = math.inf
     """By when the member must do what it was told: give up partitions, join again, or ask for its assignment."""
     left: bool = False

@@ -24,7 +24,7 @@ PROBE_S = 10.0
 # The reports about the actors of one process in ``PATIENCE_S``. In an overloaded worker thousands are late. If Node
 # pinged them all, it would read their answers too late, and kill them. Any one report has the worker pinged, too.
 REPORTS_MAX = 64
-# A look goes through all requests. So the next look waits at least this long for each of them.
+# The minimum delay between two scans, per pending request: each scan reads all of them.
 REST_S = 0.00002
 
 

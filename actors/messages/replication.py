@@ -118,7 +118,7 @@ class LogFetched(Message, frozen=True, kw_only=True):
     """Partition to Replica: whole batches from the asked offset on as the payload, or why there are none.
 
     ``diverging_epoch`` >= 0: the two logs diverge at or before (``diverging_epoch``, ``diverging_end``). The follower
-    cuts its log and ignores the rest of this answer. ``code`` 1 (OFFSET_OUT_OF_RANGE): the follower's end is not in
+    truncates and ignores the rest of this answer. ``code`` 1 (OFFSET_OUT_OF_RANGE): the follower's end is not in
     ``log_start``..``end``. ``code`` 109 (OFFSET_MOVED_TO_TIERED_STORAGE): it is below the leader's ``local_start``.
     ``remote_end`` is how far a tiered log is uploaded, or -1.
     """

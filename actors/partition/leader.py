@@ -535,7 +535,7 @@ class LeaderService:
             self._fatal(broken)
 
     def _handle_full_disk(self) -> None:
-        """A batch has found no room. If all disks are full, the leadership must not keep moving (L15)."""
+        """Offer to give up the leadership, but only if all followers in the ISR have disk space (L15)."""
         if self._time() >= self._warned_at + WARN_AGAIN_S:
             self._warned_at = self._time()
             log.warning("%s refuses records: %s", self.name, self._room.measure().refusal())

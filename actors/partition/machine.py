@@ -12,15 +12,18 @@ A batch is acknowledged in these steps:
 4. After each of these results ``_acknowledge`` advances the high watermark, and answers the batches that are done.
 
 The ISR is the set of in-sync replicas. The *committed* ISR is the one that the controller has confirmed. The *maximal*
-ISR also has the members of a pending proposal.
+ISR also has the members of a pending proposal. A *lane* is a connection between two actors. A *slice* is this
+partition's part of the cluster metadata. A named *writer* is an actor that keeps its state in this log, such as a
+group's coordinator. Each start of an actor has a higher *incarnation* number.
 
-The rules, which docs/internals/replication.md explains (L1 to L14):
+The rules, which docs/internals/replication.md explains under "The leader":
 
 * appends only in the epoch granted to this start; anything else is NOT_LEADER_OR_FOLLOWER;
 * the watermark is the lowest *durable* end in the maximal ISR, never falls, and stands still while the committed ISR is
   smaller than ``min.insync.replicas`` (strict min ISR, KIP-966);
+* the watermark also waits for followers that are about to join the ISR, and for ``Progress.may_commit_inherited``;
 * acks=all is answered when the watermark has passed the batch, and so is a duplicate of a batch that is not yet
-  committed; acks=1 when this replica's own copy is as durable as the topic asks;
+  committed; acks=1 when the leader's durable end has passed it; acks=0 after the write, to the Gateway only;
 * each lane has at most one waiting ``Watch``, which gets the newest state when the watermark passes its offset;
 * a writer that opens a session fences its older incarnations: their appends are refused from then on
   (docs/design/groups.md#one-writer-for-each-group);
@@ -45,7 +48,7 @@ ACKS_ALL: Final = -1
 ACKS_NONE: Final = 0
 ACKS_LEADER: Final = 1
 # So many writers whose lanes have closed are remembered by name.
-PARTED_MAX: Final = 16
+CLOSED_WRITERS_MAX: Final = 16
 
 
 @final
@@ -450,7 +453,7 @@ class Machine:
             if self._writer_lanes.get(writer) == lane:
                 del self._writer_lanes[writer]
                 self._closed_writers[writer] = None
-        for writer in list(self._closed_writers)[:-PARTED_MAX]:
+        for writer in list(self._closed_writers)[:-CLOSED_WRITERS_MAX]:
             del self._closed_writers[writer]
             self._refused_attempts.pop(writer, None)
             self._forgotten_incarnation = max(self._forgotten_incarnation, self._writers.pop(writer))

@@ -1,7 +1,11 @@
 """What a leader knows of its followers: their fetches, their progress, the ISR. Pure.
 
+Numbers such as L16, F4 and D9 name rules of docs/internals/replication.md.
+
 - A fetch at offset X with last epoch E counts as "I have everything below X" only if the leader's log has epoch E up to
   X at least. Otherwise the follower is only told where the two logs diverge (KIP-101, KIP-279, KIP-320).
+- The ELR are the eligible leader replicas: out of the ISR, but with all committed records (KIP-966). If a member of ISR
+  or ELR has committed records that the leader lacks, the leader gives up, and that follower does not truncate.
 - A fetch at the log's end is *parked*: it waits here for new records.
 - Written batches may be sent at once, also during their sync: this epoch belongs to this start alone.
 - Only a follower's durable end counts. Each start of a follower is a new incarnation, whose end is unknown before its

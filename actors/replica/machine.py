@@ -14,7 +14,8 @@ A follower may hold records of an old leader that the new leader lacks. It trunc
 4. ``truncated`` fetches again. The steps repeat until the logs agree (KIP-279).
 
 A truncation removes committed records only if the leader lacks them, as after an unclean election. The follower first
-reports that loss (``_report_loss_first``), and keeps the records in a separate directory.
+reports that loss (``_report_loss_first``), and keeps the records in a separate directory. But if this follower is
+eligible to lead, the leader gives up instead (``partition.progress``).
 
 The rules (F1 to F9 and F11 of docs/internals/replication.md):
 
@@ -22,7 +23,7 @@ The rules (F1 to F9 and F11 of docs/internals/replication.md):
 - The watermark in an answer that reports divergence is ignored (KAFKA-14704).
 - The log is never truncated to its own watermark, which may be behind the leader's (KIP-101).
 - A log whose end lies outside the leader's log begins anew at the leader's log start (KAFKA-9491).
-- A log that ends below the leader's local start begins anew at the remote end, with the state from the store.
+- A log that ends below the leader's local start begins anew at the remote end, with the state from the object store.
 - A compacted log that may be left from an earlier assignment begins anew: it may have missed tombstones.
 - The watermark is the leader's, capped by this log's end, and falls only by a truncation.
 - With flush=ack the first fetch waits until the whole log is synced: the leader compares that fetch's durable end with
@@ -106,6 +107,7 @@ class Truncate:
     """Remove the records from ``offset`` on, and the epochs that begin there; then call ``truncated``."""
 
     offset: int
+    # Whether acknowledged records are lost; see ``ReplicaMachine.acknowledged_end``.
     below_watermark: bool
 
 

@@ -75,10 +75,10 @@ class ActorProcess(Actor):
         # sleeps on if the signal goes to another thread, or comes just before this one falls asleep.
         signal.set_wakeup_fd(waker, warn_on_full_buffer=False)
         signal.signal(signal.SIGTERM, lambda *_: None)
-        self._become()
+        self._set_identity()
         threading.Thread(target=self._run, name="loop", daemon=True).start()
 
-    def _become(self) -> None:
+    def _set_identity(self) -> None:
         """Give the process the spec's identity: in log lines, in its title and on lanes."""
         set_up_logging(Config.decode(self._spec.config).log, self._spec.actor)
         host.set_title(self._spec.title)
@@ -92,9 +92,9 @@ class ActorProcess(Actor):
     def _run(self) -> None:
         loop = self._loop
         asyncio.set_event_loop(loop)
-        loop.set_exception_handler(self._failed)
+        loop.set_exception_handler(self._on_loop_error)
         try:
-            supervisor = SupervisorEnd(loop, self._spec.run_dir, self._hear)
+            supervisor = SupervisorEnd(loop, self._spec.run_dir, self._on_supervisor_message)
             config = Config.decode(self._spec.config)
             pool.limit = config.memory().free_buffers(reserve.worker_count(config))
             path, tls = socket_path(self._spec.run_dir, self._spec.process), ClusterTls.of(config)
@@ -112,10 +112,10 @@ class ActorProcess(Actor):
             log.critical("actor ends actor=%s error=%s", self._spec.actor, error, exc_info=error)
         os._exit(EXIT_CRASH)
 
-    def _hear(self, message: m.AnyMessage) -> None:
+    def _on_supervisor_message(self, message: m.AnyMessage) -> None:
         self._shell.on_supervisor(message)
 
-    def _failed(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+    def _on_loop_error(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
         error = context.get("exception") or RuntimeError(context.get("message"))
         self._shell.fail(error)
 

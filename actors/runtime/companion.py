@@ -64,7 +64,7 @@ class CompanionShell(Shell):
         This actor ends when that lane closes.
         """
         path = socket_path(self.spec.run_dir, name)
-        dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._lost)
+        dial = partial(self.system.dial, path, on_message=on_message, on_closed=self._on_lane_closed)
         try:
             async with asyncio.timeout_at(self.start_deadline):
                 return await reach(dial, self._has_same_epoch, longest_s=RETRY_S)
@@ -82,7 +82,7 @@ class CompanionShell(Shell):
         lane.on_closed = None
         return False
 
-    def _lost(self, lane: Lane, reason: str) -> None:
+    def _on_lane_closed(self, lane: Lane, reason: str) -> None:
         self.lost(f"the lane to {lane.peer.actor if lane.peer is not None else 'nobody yet'} closed: {reason}")
 
     def lost(self, reason: str, cause: object = None) -> NoReturn:

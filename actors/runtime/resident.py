@@ -1,7 +1,7 @@
 """A resident: one actor inside a worker, with a loop, files, threads and lanes of its own.
 
-A resident that crashes is treated as the kernel treats a process: none of its code runs any more, its lanes end without
-a word, and its files are closed. The files are closed only after the resident's last thread has returned: until then
+A resident that crashes is treated as the kernel treats a process: none of its code runs any more, its lanes close at
+once, and its files are closed. The files are closed only after the resident's last thread has returned: until then
 their numbers must not go to another resident's files.
 """
 
@@ -30,7 +30,7 @@ from .system import System
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# The status of a resident that was ended by order, as of a process that was killed.
+# The exit status of a resident that was killed, as of a process after SIGKILL.
 KILLED = -9
 # How long a disk job, or a thread of an actor that has ended, may take, unless the process waits for a disk.
 HUNG_S = 30.0
@@ -110,7 +110,7 @@ class Resident:
         self.spec = spec
         self.ending: bool = False
         self._on_end, self._on_hung = on_end, on_hung
-        self._make = shell
+        self._make_shell = shell
         self._shell: Shell | None = None
         self.loop: ActorLoop = ActorLoop(  # type: ignore[abstract]  # no actor uses the missing methods
             process, spec.hello(), on_exit=self._end, on_error=self._failed
@@ -130,7 +130,7 @@ class Resident:
         return self._shell is not None and self._shell.serves
 
     def _begin(self) -> None:
-        self._shell = self._make(self.spec, self.system)
+        self._shell = self._make_shell(self.spec, self.system)
         self._shell.spawn(self._shell.live())
 
     def stop(self) -> None:
@@ -164,14 +164,14 @@ class Resident:
             self._watch_threads()
 
             def gone() -> None:
-                self._threads_due.cancel()
+                self._hang_timer.cancel()
                 self.loop.process.call_soon(self._detach)
                 self._on_end(self, status)
 
             self.system.take_away(self._shell.abandon if self._shell is not None else lambda done: done(), gone)
 
     def _watch_threads(self) -> None:
-        self._threads_due = self.loop.process.call_later(HUNG_S, self._threads_overdue)
+        self._hang_timer = self.loop.process.call_later(HUNG_S, self._threads_overdue)
 
     def _threads_overdue(self) -> None:
         if DISK in self.system.activity(os.getpid())[0]:

@@ -55,7 +55,7 @@ class SharedMetadata:
         self._lane: MetadataLane | None = None
         self._readers: dict[asyncio.AbstractEventLoop, list[_Reader]] = {}
         # The actors with a reader that waits for the quorum's leader. A start must not look at thousands of readers.
-        self._uncertain: dict[asyncio.AbstractEventLoop, None] = {}
+        self._unconfirmed: dict[asyncio.AbstractEventLoop, None] = {}
         self._asking = False
 
     @cached_property
@@ -82,27 +82,27 @@ class SharedMetadata:
             )
 
     def add_reader(self, loop: asyncio.AbstractEventLoop, notify: Callable[[], None]) -> None:
-        """Call ``notify`` once the image is certain for the actor of this loop, and then after each change."""
+        """Call ``notify`` once the image is known to be current for this loop's actor, and then after each change."""
         self._readers.setdefault(loop, []).append(_Reader(notify))
-        self._uncertain[loop] = None
+        self._unconfirmed[loop] = None
         self._loop.call_soon(self._ask_committed)
 
     def end(self, loop: asyncio.AbstractEventLoop) -> None:
         """The actor of this loop has ended: forget it."""
         self._readers.pop(loop, None)
-        self._uncertain.pop(loop, None)
+        self._unconfirmed.pop(loop, None)
 
     def _all_readers(self) -> list[_Reader]:
         return [reader for readers in self._readers.values() for reader in readers]
 
     def _ask_committed(self) -> None:
-        """One question at a time. Its answer holds only for the readers that began before it was asked."""
+        """Request the committed offset, one request at a time. The reply counts only for readers added before it."""
         lane = self._lane.lane if self._lane is not None else None
         if self._asking or lane is None or lane.closed:
             return
         # An actor's newest reader is the last to get its answer.
-        self._uncertain = {loop: None for loop in self._uncertain if self._readers[loop][-1].committed is None}
-        waiting = [reader for loop in self._uncertain for reader in self._readers[loop] if reader.committed is None]
+        self._unconfirmed = {loop: None for loop in self._unconfirmed if self._readers[loop][-1].committed is None}
+        waiting = [reader for loop in self._unconfirmed for reader in self._readers[loop] if reader.committed is None]
 
         def on_reply(reply: AnyMessage | LaneError) -> None:
             self._asking = False

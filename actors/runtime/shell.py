@@ -32,7 +32,7 @@ from .system import System
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# Errors that pass by themselves or concern the whole host: the file is not damaged.
+# Errors that are temporary or concern the whole host: the file is not damaged.
 TRANSIENT = frozenset((errno.EAGAIN, errno.ENOSPC, errno.EDQUOT, errno.EMFILE, errno.ENFILE, errno.ENOMEM))
 # A file in the run directory that says why the last actor failed. The command shows the cause when it gives up. A
 # second line says what to do, if that is known.

@@ -31,7 +31,7 @@ from .loop.pacer import Pacer
 from .shared_metadata import SharedMetadata
 
 # All actors share this generator, which has no state but takes 2.5 KB.
-_chance = random.SystemRandom()
+_random = random.SystemRandom()
 
 
 class DiskSpace:
@@ -42,7 +42,7 @@ class DiskSpace:
 
 
 class System:
-    """Lanes, files, threads, the time of day, chance, and the end of the actor. The loop has the monotonic clock."""
+    """Lanes, files, threads, the wall clock, randomness, and the actor's exit. The loop has the monotonic clock."""
 
     waits_for_disk: bool = True
     """Whether the event loop itself may wait for a short sync, which is quicker than a thread."""
@@ -64,7 +64,7 @@ class System:
         files = LargeFiles()
         files.data_dir = config.node.data_dir if config else None
         self.files: Files = files
-        self.chance: random.Random = _chance
+        self.chance: random.Random = _random
         # The actors of a worker share one.
         self.disk_space: DiskSpace = DiskSpace()
 
@@ -128,7 +128,7 @@ class System:
     # The rest
 
     def true_ms(self) -> int:
-        """The time of day without faults on purpose. Such a fault must not make records expire."""
+        """The time of day without injected clock faults, which must not make records expire."""
         return self.now_ms() - clock.skew_ms()
 
     def new_id(self) -> str:
@@ -158,7 +158,7 @@ class System:
 
     @cached_property
     def pacer(self) -> Pacer:
-        """The turns for long work. The actors of a worker share one pacer."""
+        """The scheduler of long jobs. The actors of a worker share one."""
         return Pacer(self.loop, self.threads)
 
     @cached_property
@@ -179,7 +179,7 @@ class System:
         return activity(pid)
 
     def entitle(self, title: str) -> None:
-        """Name the process, for people who list processes."""
+        """Set the process title that ``ps`` shows."""
         set_title(title)
 
     def exit(self, status: int) -> NoReturn:

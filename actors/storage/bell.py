@@ -5,7 +5,7 @@ can be overtaken by an answer that the leader gives to another process. So the l
 answer, and the Gateway listens before it answers a fetch (docs/design/reads.md#watches-and-the-bell).
 
 The file has slots of 8 bytes. A ring writes a new number into the slot of its partition; partitions share slots. Slot 0
-is not zero while the file can be believed. The file is never synced.
+is not zero while the file is valid. The file is never synced.
 
 The number of a ring for a new state is that state's *stamp*. A Gateway that has this state need not read the file.
 """
@@ -82,7 +82,7 @@ class Ringer:
         except OSError as error:
             if error.errno in (errno.EMFILE, errno.ENFILE):
                 return False
-            # No Gateway believes a bell that is missing or empty.
+            # Gateways do not rely on a bell that is missing or empty.
             if self._fd >= 0:
                 with contextlib.suppress(OSError):
                     self._files.ftruncate(self._fd, 0)
@@ -105,18 +105,18 @@ class BellReader:
         self._path = f"{run_dir}/{NAME}"
         self._chance = chance
         self._fd = -1
-        self._heard = b""
+        self._last_read = b""
 
     def open(self) -> None:
-        """Hear all rings from now on, if the disk allows it."""
+        """Open or create the file, and detect all later rings. After a disk error ``works`` stays False."""
         with contextlib.suppress(OSError):
             if self._fd < 0:
                 self._fd = self._files.open(self._path, os.O_RDWR | os.O_CREAT)
             if not _is_whole(self._files.pread(self._fd, SIZE, 0)):
                 # For another Gateway this is a ring of all slots.
                 self._files.write_all(self._fd, [self._chance.randbytes(SIZE)], 0)
-            self._heard = self._files.pread(self._fd, SIZE, 0)
-            self.works = _is_whole(self._heard)
+            self._last_read = self._files.pread(self._fd, SIZE, 0)
+            self.works = _is_whole(self._last_read)
 
     def rung(self, slots: Iterable[int]) -> list[int]:
         """Those of these slots that were rung since the last call; all of them if the file has failed."""
@@ -124,18 +124,18 @@ class BellReader:
             now = self._files.pread(self._fd, SIZE, 0)
         except OSError:
             now = b""
-        if now == self._heard:
+        if now == self._last_read:
             return []
         if not _is_whole(now):
             self.works = False
             return list(slots)
-        old, new = memoryview(self._heard).cast("Q"), memoryview(now).cast("Q")
-        self._heard = now
+        old, new = memoryview(self._last_read).cast("Q"), memoryview(now).cast("Q")
+        self._last_read = now
         return [slot for slot in slots if old[slot] != new[slot]]
 
     def shows(self, slot: int, stamp: int) -> bool:
         """Whether the slot's last ring before ``rung`` had this stamp."""
-        return self.works and bool(_NUMBER.unpack_from(self._heard, slot * SLOT)[0] == stamp)
+        return self.works and bool(_NUMBER.unpack_from(self._last_read, slot * SLOT)[0] == stamp)
 
     def close(self) -> None:
         """Close the file."""

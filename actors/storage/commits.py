@@ -13,14 +13,14 @@ from logeion.log.log import Log
 
 from ..runtime.loop.actor_scope import ignore
 
-# A log is busy while its high watermark takes so many steps in a period. A timer would cost more than fewer writes.
+# A log is busy while its high watermark advances so often in a period. Below that, a timer costs more than it saves.
 BUSY_STEPS: Final = 5
 PERIOD_S: Final = 0.5
 
 
 @final
 class Commits:
-    """Writes ``partition-state`` at each step, but only once a period while ``busy``. ``on_calm`` follows that."""
+    """Writes ``partition-state`` at each step, or once a period while ``busy``. Calls ``on_calm`` when that ends."""
 
     def __init__(self, log: Log, loop: asyncio.AbstractEventLoop, on_calm: Callable[[], object] = ignore) -> None:
         self._log = log
@@ -59,7 +59,7 @@ class Commits:
     def close(self) -> None:
         """Write what is deferred, and each later step at once. The log must still have its lock."""
         self._closed = True
-        self._calm()
+        self._stop_deferring()
 
     def detach(self) -> None:
         """Drop the references to the ended actor."""
@@ -70,12 +70,12 @@ class Commits:
 
     def _end_period(self) -> None:
         if self._steps < BUSY_STEPS:
-            self._calm()
+            self._stop_deferring()
         else:
             self.save()
             self._begin_period()
 
-    def _calm(self) -> None:
+    def _stop_deferring(self) -> None:
         if self._timer is not None:
             self.save()
             self._timer.cancel()

@@ -61,7 +61,7 @@ class Compaction(Component):
         self._room = room
         self._map_bytes = map_bytes
         # Until that time, a compaction begins only with more room than this.
-        self._too_little, self._too_little_until = 0.0, float("-inf")
+        self._room_needed, self._room_needed_until = 0.0, float("-inf")
         self.pacer = pacer
         self._jobs = jobs
         self._log = of
@@ -146,7 +146,7 @@ class Compaction(Component):
         return self._is_replayed and active > max(REPLAYED_BYTES, self._log.size - active)
 
     def _may_fit(self) -> bool:
-        return self.loop.time() >= self._too_little_until or self._room() > self._too_little
+        return self.loop.time() >= self._room_needed_until or self._room() > self._room_needed
 
     def _until_disk_full(self, steps: Steps[None]) -> Steps[None]:
         check_at = self.loop.time()
@@ -155,8 +155,8 @@ class Compaction(Component):
                 check_at = self.loop.time() + self.pacer.turn_s
                 if self._room() <= 0:
                     steps.close()
-                    self._too_little = max(self._room(), 0) * MORE_ROOM
-                    self._too_little_until = self.loop.time() + NO_ROOM_S
+                    self._room_needed = max(self._room(), 0) * MORE_ROOM
+                    self._room_needed_until = self.loop.time() + NO_ROOM_S
                     log.warning("compaction of %s waits for disk space", self._name)
                     return
             yield step

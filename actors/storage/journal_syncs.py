@@ -1,5 +1,9 @@
 """One write and one small sync a turn, for all logs of a process that have small appends.
 
+The *journal* is a write-ahead log that the logs of a worker share. An *entry* is a copy of one log's unsynced batches.
+Once the entry is synced, they count as synced: recovery copies them into the segment. Each member log has a hard *link*
+to the journal. A *renewal* is a checkpoint: it syncs the log's segment, and links the log to the next journal.
+
 See docs/design/storage.md#the-journal.
 """
 
@@ -35,12 +39,12 @@ MAX_AGE_S = 30.0
 LOOP_BYTES: Final = 262_144
 # For so many turns of the loop a sync waits until other actors are done.
 LOOP_WAITS: Final = 4
-# So many logs wait for no further one: their producers can go on while the others append.
+# With so many waiting logs the sync begins at once: their producers can go on while the others append.
 ENOUGH_LOGS: Final = 16
 # The renewals are spread over this share of a journal's size, or of its age. The rest is left for a slow disk.
 RENEWALS_BY = 0.75
 # The logs of a group are renewed together, and share a commit of the file system. The journal's syncs queue behind
-# their writes. So there are GROUPS groups, within these sizes. A smaller rest comes along.
+# their writes. So there are GROUPS groups, within these sizes. The last group also takes the remainder.
 GROUPS, GROUP_MIN, GROUP_MAX = 16, 3, 32
 # A timer may go off so much too early.
 EARLY_S: Final = 0.001
@@ -177,7 +181,7 @@ class JournalSyncs:
 
     def _turn(self, waits: int) -> None:
         if waits and len(self._waiting) < ENOUGH_LOGS and self._pace.others_busy():
-            # The other logs that are about to append come along.
+            # Wait for the logs that are about to append, so that they share this sync.
             self._plan(waits - 1)
             return
         self._planned = False
@@ -298,7 +302,7 @@ class JournalSyncs:
         self._under_way, self._began = (future, journal, taken), loop.time()
         future.add_done_callback(lambda _: loop.call_soon_threadsafe(self._collect))
         if not self._alarm_set:
-            self._watch()
+            self._check_for_hang()
 
     def _sync_timed(self, journal: Journal) -> _Result:
         began = self._system.loop.time()
@@ -311,11 +315,11 @@ class JournalSyncs:
             self._pace.times.note(seconds, self._system.loop.time(), awaited=True)
             self._ended(journal, taken, error)
 
-    def _watch(self) -> None:
+    def _check_for_hang(self) -> None:
         """A sync that hangs must not hold up the logs that have no entry in it."""
         loop = self._system.loop
         self._alarm_set = self._under_way is not None and loop.time() < self._began + LATE_S
         if self._alarm_set:
-            loop.call_at(self._began + LATE_S, self._watch)
+            loop.call_at(self._began + LATE_S, self._check_for_hang)
         elif self._under_way is not None and not self._under_way[0].done():
             self._end_journal()

@@ -1,4 +1,4 @@
-"""The limit on the logs of a worker that have open files. Idle logs rest, so that busy logs have descriptors."""
+"""Limits the logs of a worker that have open files. An idle log *rests*: it closes its files until its next use."""
 
 from __future__ import annotations
 

@@ -40,27 +40,27 @@ class Openings(Component):
         self._busy = busy
         self._needed: deque[Unopened] = deque()
         self._unused: OrderedDict[Unopened, None] = OrderedDict()
-        self._turning = False
-        self._waiting = False
+        self._opening = False
+        self._has_idle_timer = False
         self._began = 0.0
 
     def need(self, actor: Unopened) -> None:
         """Open this log as soon as those before it are open."""
         self.forget(actor)
         self._needed.append(actor)
-        if not self._turning:
-            self._turning = True
+        if not self._opening:
+            self._opening = True
             self.loop.call_soon(self._turn, TOGETHER)
 
     def later(self, actor: Unopened) -> None:
         """Open this log in a quiet moment, if no request needs it before."""
         self._unused[actor] = None
-        if not self._waiting:
-            self._waiting = True
+        if not self._has_idle_timer:
+            self._has_idle_timer = True
             self.after(UNUSED_S, self._open_one_if_idle)
 
     def forget(self, actor: Unopened) -> None:
-        """This log needs no quiet moment any more."""
+        """Remove this log from those that are opened in the background."""
         self._unused.pop(actor, None)
 
     def _turn(self, count: int) -> None:
@@ -76,15 +76,15 @@ class Openings(Component):
         self._began = self.loop.time()
 
     def _end(self, count: int) -> None:
-        self._turning = bool(self._needed)
-        if self._turning:
+        self._opening = bool(self._needed)
+        if self._opening:
             each_s = max((self.loop.time() - self._began) / count, TURN_S / TOGETHER)
             self._turn(math.ceil(TURN_S / each_s))
 
     def _open_one_if_idle(self) -> None:
-        if self._unused and not self._turning and not self._busy():
+        if self._unused and not self._opening and not self._busy():
             actor, _ = self._unused.popitem(last=False)
             run_as(actor.loop, actor.open_now)
-        self._waiting = bool(self._unused)
-        if self._waiting:
+        self._has_idle_timer = bool(self._unused)
+        if self._has_idle_timer:
             self.after(PAUSE_S, self._open_one_if_idle)

@@ -24,7 +24,7 @@ from .chunk_file import RemoteSlice
 ANSWER_S = 10.0
 # The pause after a failure.
 AGAIN_S = 0.25
-# A reader remembers so many chunks and failures of one partition, and has so many questions open.
+# The limit on a reader's cached chunks, failures and pending requests, for one partition.
 PLACES_MAX = 64
 
 
@@ -111,8 +111,8 @@ class RemoteView:
                 raise RemoteReadError(f"the cache {self._reads.directory} cannot be read: {error}") from error
         if offset not in self._asked and len(self._asked) < PLACES_MAX:
             self._asked.add(offset)
-            question = m.ReadRemote(topic_id=self._key[0], partition=self._key[1], epoch=self.epoch, offset=offset)
-            self._reads.call(question, partial(self._on_reply, offset))
+            request = m.ReadRemote(topic_id=self._key[0], partition=self._key[1], epoch=self.epoch, offset=offset)
+            self._reads.call(request, partial(self._on_reply, offset))
         if offset in self._failures:
             raise unanswered(self._failures[offset])
         return None

@@ -12,12 +12,12 @@ import sys
 from ..runtime.files import reserve
 from ..runtime.system import System
 
-# No writer fills so many bytes in so many seconds.
+# With ``PLENTY`` bytes free, the disk is not measured again for ``PLENTY_S``. No writer can fill it that fast.
 PLENTY, PLENTY_S = 8 * 1024**3, 0.5
 
 
 class Room:
-    """The room on the disk of one log, as ``measure`` last found it. The amounts are bytes, and may be negative."""
+    """The free space on one log's disk, as ``measure`` last found it. The amounts are bytes, and may be negative."""
 
     __slots__ = ("_cause", "_directory", "_free", "_had_plenty", "_headroom", "_system", "_time")
 

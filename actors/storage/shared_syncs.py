@@ -120,7 +120,7 @@ class SharedSyncs:
         self._urgent: SyncOrder[Job] = SyncOrder(TURNS, LATE_S, topic_of)
         # Syncs for which no producer waits may have gigabytes to write: they hold up each other, but no urgent sync.
         self._background: SyncOrder[Job] = SyncOrder(1, LATE_S, topic_of)
-        # The syncs that let a journal go. They must end in time, so they do not wait for the background syncs.
+        # The syncs that free an old journal. They must end in time, so they do not wait for the background syncs.
         self._renewals: SyncOrder[Job] = SyncOrder(TURNS, LATE_S, topic_of)
         # A thousand logs may roll at once. The other logs do not queue behind them.
         self._rolled: SyncOrder[Job] = SyncOrder(TURNS, ROLLED_LATE_S, topic_of, ROLLED_LOGS)
@@ -130,7 +130,7 @@ class SharedSyncs:
         self._done: deque[Job] = deque()
         self._planned = False
         self._alarm = Alarm(system.loop, self._begin)
-        self._reliable: dict[int, bool] = {}
+        self._syncfs_is_reliable: dict[int, bool] = {}
         self._cleaned_at = float("-inf")
 
     def may_sync_in_loop(self) -> bool:
@@ -168,7 +168,7 @@ class SharedSyncs:
     # In the loop
 
     def _plan(self) -> None:
-        """Sync soon: the other logs that append in this turn of the loop come along."""
+        """Schedule one sync for all logs that append in this turn of the loop."""
         if not self._planned:
             self._planned = True
             self._system.loop.call_soon(self._begin_planned)
@@ -223,9 +223,9 @@ class SharedSyncs:
         device = jobs[0].log.device
         if len(jobs) == 1 or any(job.log.device != device for job in jobs):
             return False
-        if device not in self._reliable:
-            self._reliable[device] = self._files.can_sync_all(directory)
-        return self._reliable[device]
+        if device not in self._syncfs_is_reliable:
+            self._syncfs_is_reliable[device] = self._files.can_sync_all(directory)
+        return self._syncfs_is_reliable[device]
 
     def _syncfs_is_cheaper(self, logs: int) -> bool:
         if len(self.journal.written) > max(logs, WRITTEN_ALONG):

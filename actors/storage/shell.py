@@ -136,7 +136,7 @@ class LogShell(Shell, Generic[S]):
         """Open the log as soon as its lock is free, and give the log its role. If that fails, the actor ends."""
         try:
             self.serving = make(await self._open_when_unlocked())
-            self.serving.log.lock.on_wake = self._woken
+            self.serving.log.lock.on_wake = self._on_log_reopened
             self.open_logs.opened(self.serving)
             self.rounds.join(self._visit, self.loop)
             if self._configs is not None:
@@ -147,7 +147,7 @@ class LogShell(Shell, Generic[S]):
         except StorageError as error:
             await self._cannot_start(error)
 
-    def _woken(self) -> None:
+    def _on_log_reopened(self) -> None:
         assert self.serving is not None
         self.open_logs.opened(self.serving)
         self.serving.upkeep.wake()
@@ -271,7 +271,7 @@ class LogShell(Shell, Generic[S]):
                 return  # Node syncs all such logs at once, and the next start reads them quickly without a mark
             if self.serving.log.config.flush != "ack":
                 await self._sync_in_thread(self.serving.log)
-            self._closed()
+            self._unregister_log()
             await self._close(self.serving)
 
     async def _close(self, serving: Served) -> None:
@@ -302,19 +302,19 @@ class LogShell(Shell, Generic[S]):
 
     def abandon(self, done: Callable[[], None]) -> None:
         """Wait for the disk job and the sync that are under way: their descriptors are in use until then."""
-        self._closed()
+        self._unregister_log()
         if self.serving is None:
             done()
         else:
             self.serving.upkeep.jobs.drain(partial(self.serving.syncer.drain, done))
 
     def detach(self) -> None:
-        """The role is compiled, and so is no component."""
+        """Also detach the leader or follower, which is compiled and so is no ``Component``."""
         if self.serving is not None:
             self.serving.detach()
         super().detach()
 
-    def _closed(self) -> None:
+    def _unregister_log(self) -> None:
         self.rounds.leave(self._visit)
         if self.serving is not None:
             self.serving.log.lock.on_wake = None

@@ -1,5 +1,6 @@
 """The syncs of one log: in the event loop, together with other logs, or by an entry in the journal.
 
+A sync is *urgent* if a producer waits for it. ``journal_syncs`` explains entries, links and renewals.
 See docs/design/storage.md#where-an-fsync-runs.
 """
 
@@ -157,7 +158,7 @@ class LogSyncer(Member):
             self._syncs.sync_in_loop(job)
             # Called without the scope: the actor's own code is under way, and must not go on if ``fatal`` ends the
             # actor.
-            self._settle(job)()
+            self._record_result(job)()
 
     def _add(self, *, urgent: bool) -> None:
         if self._drained is not None:
@@ -252,7 +253,7 @@ class LogSyncer(Member):
         if self._deferred is not None:
             self._deferred.append(partial(self._tell_later, partial(self.note, job)))
             return _nothing
-        return self._as_actor(self._settle(job))
+        return self._as_actor(self._record_result(job))
 
     def _as_actor(self, answer: Callable[[], object]) -> Callable[[], object]:
         if answer is self._tell:
@@ -260,7 +261,7 @@ class LogSyncer(Member):
         # The callback of ``drain`` must run even if the actor has ended, so it bypasses the actor's loop.
         return answer if answer is self._drained else partial(scope_of(self._loop).call0, answer)
 
-    def _settle(self, job: Job) -> Callable[[], object]:
+    def _record_result(self, job: Job) -> Callable[[], object]:
         """Take note of the result; returns the callback that tells the actor."""
         if job.handle is not None:
             job.handle.discard()

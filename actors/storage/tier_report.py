@@ -13,7 +13,7 @@ from ..metadata.image import MetadataImage
 TIERING_S = 3.0
 # Closed segments that see no upload for so long are a problem even without an error.
 WAITING_MAX_MS = 15 * 60_000
-# A store that is away fails all partitions alike, so only those with the largest lag are named.
+# An unreachable store fails all partitions alike, so only those with the largest lag are named.
 NAMED = 5
 
 

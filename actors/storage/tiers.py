@@ -93,8 +93,8 @@ class Tiers:
         if self._lane is None or self._last_report is None:
             self._system.loop.call_soon(on_reply, NotReached("this node's tiering process is not reached"))
         else:
-            question = FindRemoteState(epoch=self.slice.leader_epoch, offset=offset)
-            self._lane.call(question, on_reply=partial(self._found, on_reply), timeout_s=FIND_S)
+            request = FindRemoteState(epoch=self.slice.leader_epoch, offset=offset)
+            self._lane.call(request, on_reply=partial(self._found, on_reply), timeout_s=FIND_S)
 
     def _found(self, on_reply: OnReply, found: AnyMessage | LaneError) -> None:
         if isinstance(found, RemoteStateFound) and found.position:

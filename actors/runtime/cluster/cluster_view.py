@@ -56,7 +56,7 @@ class ClusterView(Component):
         self.leaders: dict[Key, int] = {}
         # Requests a lane to this partition's leader, as soon as one runs here. The Gateway's dialler sets it.
         self.want_leader: Callable[[Key], None] = lambda key: None
-        # The partitions that are offline here, and how often one was or ceased to be.
+        # The partitions that are offline here, and how often that set has changed.
         self._offline: set[Key] = set()
         self._offline_changes = 0
         self.access: Access | None = (
@@ -65,7 +65,7 @@ class ClusterView(Component):
         self.confirmation: Confirmation = Confirmation(self)
         # Sends Node a message that has no answer; the Gateway's shell sets it.
         self.tell_node: Callable[[Message], None] = lambda message: None
-        # The present lane to Node, for questions; the Gateway's shell sets it.
+        # The present lane to Node, for requests; the Gateway's shell sets it.
         self.node_lane: Callable[[], Lane | None] = lambda: None
         self.suspicion: Suspicion = Suspicion(loop, lambda message: self.tell_node(message))
         self.limit_reports: LimitReports = LimitReports(loop, lambda message: self.tell_node(message))
@@ -253,6 +253,6 @@ class ClusterView(Component):
         return touched, [topic for topic in before if topic.topic_id not in self.image.topics]
 
     def close(self) -> None:
-        """End the tasks and the watch over requests."""
+        """Cancel the tasks, and stop monitoring requests for late replies."""
         self.suspicion.close()
         self.cancel_tasks()

@@ -5,8 +5,8 @@ tell clients an old end of the log, and that there are no records beyond it. So 
 metadata quorum how far the metadata log is committed, and waits until its own image has applied as much.
 
 A confirmation holds for half a session timeout: no node is fenced, and so replaced, in less than a whole one. But a
-leader that is alive may be replaced at any time, by a drain or a reassignment. So a request that needs certainty asks a
-new question (``confirm`` with ``began``); only fetches rely on an earlier answer. A cluster of one node needs none of
+leader that is alive may be replaced at any time, by a drain or a reassignment. So a caller that needs certainty sends a
+new request (``confirm`` with ``began``); only fetches rely on an earlier answer. A cluster of one node needs none of
 this.
 """
 
@@ -25,7 +25,7 @@ from ...settings.config import Config
 AGAIN_S = 0.05
 # Most confirmations take a few milliseconds. An answer that is otherwise ready waits no longer than this for one.
 PROMPT_S = 0.05
-# The time-out of one question; then the controller is asked again.
+# The time-out of one request; then the controller is asked again.
 ASK_S = 2.0
 CATCH_UP_S = 10.0
 
@@ -42,20 +42,20 @@ class View(Protocol):
 
 
 class Confirmation:
-    """Asks one question at a time; all requests that need a confirmation wait for the same answer."""
+    """Sends one request at a time. All callers that need a confirmation wait for the same reply."""
 
     def __init__(self, cluster: View) -> None:
         self._cluster = cluster
         self._single_node = not cluster.config.cluster.voters
         self._lease_s = cluster.config.controller.session_ms / 2000
         self._lease_end = 0.0
-        # When the last question that led to a confirmation was asked.
+        # When the last request that led to a confirmation was sent.
         self._confirmed_at = -1.0
         self._asked_at = -ASK_S
-        # When the first question since the last confirmation was asked.
+        # When the first request since the last confirmation was sent.
         self._unanswered_since: float | None = None
-        # Whether the last question was answered within PROMPT_S.
-        self._prompt = True
+        # Whether the last request was answered within PROMPT_S.
+        self._was_prompt = True
         self._asking: asyncio.Task[bool] | None = None
 
     @property
@@ -65,7 +65,7 @@ class Confirmation:
 
     @property
     def unanswered_s(self) -> float:
-        """For how long questions have brought no confirmation."""
+        """For how long requests have brought no confirmation."""
         return 0.0 if self._unanswered_since is None else self._cluster.loop.time() - self._unanswered_since
 
     def since(self, began: float) -> bool:
@@ -77,7 +77,7 @@ class Confirmation:
         if self.since(began):
             return False
         late = self._asking is not None and self._cluster.loop.time() > self._asked_at + PROMPT_S
-        return self._prompt and not late
+        return self._was_prompt and not late
 
     def keep(self) -> None:
         """Renew the confirmation before it runs out; the fetch that calls this does not wait for the answer."""
@@ -117,12 +117,12 @@ class Confirmation:
         return True
 
     async def _ask(self, timeout_s: float) -> bool:
-        """Ask one question; True if its answer is a confirmation."""
+        """Send one request; True if its reply is a confirmation."""
         cluster, began = self._cluster, self._cluster.loop.time()
         prompt = False
         try:
             quorum = await cluster.ask_controller(DescribeQuorum(), timeout_s)
-            if not isinstance(quorum, QuorumDescribed) or not self._leads(quorum):
+            if not isinstance(quorum, QuorumDescribed) or not self._has_majority(quorum):
                 return False
             if not await cluster.wait_applied(quorum.committed, timeout_s):
                 return False
@@ -132,9 +132,9 @@ class Confirmation:
         except (LaneError, KafkaError):
             return False
         finally:
-            self._asking, self._prompt = None, prompt
+            self._asking, self._was_prompt = None, prompt
 
-    def _leads(self, quorum: QuorumDescribed) -> bool:
+    def _has_majority(self, quorum: QuorumDescribed) -> bool:
         """Whether the answering controller heard from most voters just now; one that was paused itself has not."""
         recent_ms = self._cluster.config.controller.election_ms
         heard = sum(voter.voter == quorum.leader or 0 <= voter.contact_ms <= recent_ms for voter in quorum.voters)

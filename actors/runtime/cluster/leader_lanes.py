@@ -90,8 +90,8 @@ class LeaderLanes:
         return LanePool(self._system.loop, self._connect)
 
     @cached_property
-    def _following(self) -> Line:
-        """The deletion of topics may end thousands of lanes."""
+    def _cleanup_jobs(self) -> Line:
+        """Closes outdated lanes in steps, because a deletion of topics may affect thousands."""
         return Line(self._system.pacer, self._system.loop)
 
     def call(
@@ -112,8 +112,8 @@ class LeaderLanes:
         """The image has changed: fail the requests to leaders whose epoch is over."""
         self._image = image
         # A job that has not begun yet will see this image.
-        if self._following.jobs < 2:
-            self._following.add(self._drop_outdated())
+        if self._cleanup_jobs.jobs < 2:
+            self._cleanup_jobs.add(self._drop_outdated())
 
     def _drop_outdated(self) -> Steps[None]:
         for route in self._pool.in_use:

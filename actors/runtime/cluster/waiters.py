@@ -1,4 +1,4 @@
-"""Tasks that wait for something to become true, and what must change before it can."""
+"""Tasks that wait for a condition. Each names a *subject*, such as a partition, and is checked when that changes."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Callable, Hashable, Iterable
 from itertools import count
 
 ANYTHING = "anything"
-"""The subject of those that have to be looked at after each change."""
+"""The subject of waiters that are checked after every change."""
 
 Lacks = Callable[[], Hashable | None]
-"""The subject that has to change before one can go on; None if it can."""
+"""Returns the subject that blocks a waiter; None if its condition holds."""
 
 
 class _Waiter:
@@ -21,7 +21,7 @@ class _Waiter:
 
 
 class Waiters:
-    """Each waits for one subject at a time. So a change costs nothing for those that wait for another subject."""
+    """The waiters, indexed by subject, so that a change checks only those that it affects."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
@@ -29,7 +29,7 @@ class Waiters:
         self._by_subject: dict[Hashable, set[_Waiter]] = {}
 
     async def wait(self, lacks: Lacks, timeout_s: float) -> bool:
-        """Wait until nothing is lacking; False if that takes longer than ``timeout_s``."""
+        """Wait until ``lacks`` returns None; False if that takes longer than ``timeout_s``."""
         subject = lacks()
         if subject is None:
             return True
@@ -45,12 +45,12 @@ class Waiters:
         return True
 
     def changed(self, subjects: Iterable[Hashable] = ()) -> None:
-        """These subjects have changed: those that wait for them, and do not lack anything else, go on."""
+        """Check the waiters of these subjects, and wake those whose condition holds."""
         known = self._by_subject
         if not known:
             return
-        looked_at = [waiter for subject in {ANYTHING, *subjects} if subject in known for waiter in known[subject]]
-        for waiter in sorted(looked_at, key=lambda waiter: waiter.number):
+        affected = [waiter for subject in {ANYTHING, *subjects} if subject in known for waiter in known[subject]]
+        for waiter in sorted(affected, key=lambda waiter: waiter.number):
             subject = waiter.lacks()
             if subject == waiter.subject:
                 continue

@@ -53,7 +53,7 @@ class DebugRequests:
         loop = self._shell.system.loop
         match message:
             case m.Inspect():
-                return m.Inspected(work=self._shell.work(), owed=self._owed())
+                return m.Inspected(work=self._shell.work(), owed=self._pending_requests())
             case m.ReadLines(trace=True):
                 return m.LinesRead(lines=taps.read_trace(loop, message.actor, message.after_us))
             case m.ReadLines():
@@ -79,7 +79,7 @@ class DebugRequests:
         lane_table = self._shell.system.lane_table
         return [(lane, lane.peer) for lane in lane_table.lanes() if lane.peer is not None] if lane_table else []
 
-    def _owed(self) -> dict[str, int]:
+    def _pending_requests(self) -> dict[str, int]:
         """The senders of requests count them, so the metric is also correct for an actor that hangs."""
         owed: Counter[str] = Counter()
         for lane, peer in self._lanes():

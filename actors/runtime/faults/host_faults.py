@@ -1,4 +1,4 @@
-"""Faults of disk, clock, processor and open files, as one process suffers them on purpose.
+"""Injects faults of the disk, the clock, the CPU and the descriptor limit into one process.
 
 The file operations of the process are replaced only while a fault of the disk is in force.
 """
@@ -32,8 +32,8 @@ DISK: dict[str, tuple[tuple[str, ...], int]] = {
 }
 # The kinds of processes that some faults are limited to. Node and Controller must live to end the fault.
 ONLY: dict[str, tuple[str, ...]] = {"no-files": ("worker", "gateway")} | dict.fromkeys(DESTROYING, ("worker",))
-_SOUND = {name: getattr(LargeFiles, name) for names, _ in DISK.values() for name in names}
-# A slow process rests this often, and at most this long at a time.
+_ORIGINALS = {name: getattr(LargeFiles, name) for names, _ in DISK.values() for name in names}
+# A throttled process sleeps this often, and at most this long at a time.
 SLICE_S, REST_MAX_S = 0.005, 0.2
 
 
@@ -45,7 +45,7 @@ def _faulty(name: str, faults: Sequence[Fault]) -> Callable[..., Any]:
                 time.sleep(fault.delay_ms / 1000)
             elif code != errno.ENOSPC or name != "pwritev" or _grows(files, *arguments):
                 raise OSError(code, f"{os.strerror(code)} (on purpose)")
-        return _SOUND[name](files, *arguments)
+        return _ORIGINALS[name](files, *arguments)
 
     return operation
 
@@ -68,12 +68,12 @@ class HostFaults:
         self._timer: asyncio.TimerHandle | None = None
 
     def change(self, faults: Sequence[Fault]) -> None:
-        """Suffer these faults of this node, and no others."""
+        """Replace the injected faults by these faults of this node."""
         faults = [fault for fault in faults if self._kind in ONLY.get(fault.verb, (self._kind,))]
-        for name, sound in _SOUND.items():
+        for name, original in _ORIGINALS.items():
             matching = [fault for fault in faults if fault.verb in DISK and name in DISK[fault.verb][0]]
-            setattr(LargeFiles, name, _faulty(name, matching) if matching else sound)
-        LargeFiles.write_directly = os.pwrite if LargeFiles.pwritev is _SOUND["pwritev"] else None
+            setattr(LargeFiles, name, _faulty(name, matching) if matching else original)
+        LargeFiles.write_directly = os.pwrite if LargeFiles.pwritev is _ORIGINALS["pwritev"] else None
         clocks = [fault for fault in faults if fault.verb in ("clock-jump", "clock-drift")]
         clock.skew = partial(_skew_ms, clocks) if clocks else None
         no_files = any(fault.verb == "no-files" for fault in faults)
@@ -83,8 +83,8 @@ class HostFaults:
             self._timer.cancel()
         factor = math.prod(fault.factor for fault in faults if fault.verb == "slow-cpu")
         if factor > 1:
-            self._rest(factor, time.thread_time())
+            self._throttle_cpu(factor, time.thread_time())
 
-    def _rest(self, factor: float, since: float) -> None:
+    def _throttle_cpu(self, factor: float, since: float) -> None:
         time.sleep(min((time.thread_time() - since) * (factor - 1), REST_MAX_S))
-        self._timer = self._loop.call_later(SLICE_S, self._rest, factor, time.thread_time())
+        self._timer = self._loop.call_later(SLICE_S, self._throttle_cpu, factor, time.thread_time())

@@ -27,7 +27,7 @@ log: logging.Logger = logging.getLogger("logeion.actors.runtime.node_faults")
 
 SOCKET = "outage.in"
 DATAGRAM_MAX = 256
-LOOK_S = 0.1
+POLL_S = 0.1
 
 
 class Stop(msgspec.Struct, frozen=True, tag=True):
@@ -100,18 +100,18 @@ def endure(config: Config, outage: Outage, begin: Callable[[], object], stopped:
     """Call ``begin``, and wait until the outage is over, another node ends it, or the command is ``stopped``."""
     log.warning("the node is %s on purpose for %g s", "paused" if outage.paused else "killed", outage.seconds)
     cluster, deadline = config.cluster, time.monotonic() + outage.seconds
-    heard: Sequence[socket.socket] = ()
+    listening: Sequence[socket.socket] = ()
     with socket.socket(socket.AF_INET6 if ":" in cluster.bind else socket.AF_INET, socket.SOCK_DGRAM) as sock:
         sock.setblocking(False)
         try:
             if cluster.voters:
                 sock.bind((cluster.bind.strip("[]"), cluster.port))
-                heard = [sock]
+                listening = [sock]
         except OSError as error:
             log.warning("`logeion chaos heal` cannot end this outage early: %s", error)
         begin()
         while not stopped() and (left := deadline - time.monotonic()) > 0:
             with contextlib.suppress(BlockingIOError):
-                ready = select.select(heard, [], [], min(left, LOOK_S))[0]
+                ready = select.select(listening, [], [], min(left, POLL_S))[0]
                 if ready and hmac.compare_digest(sock.recv(DATAGRAM_MAX), outage.key):
                     return

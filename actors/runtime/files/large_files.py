@@ -23,14 +23,14 @@ T = TypeVar("T")
 
 LARGE_BYTES = 8 * 1024 * 1024
 # So many files are freed at a time. The caller itself waits for any further file.
-_places = threading.Semaphore(32)
+_thread_slots = threading.Semaphore(32)
 
 
 def _free(fd: int) -> None:
     try:
         os.close(fd)
     finally:
-        _places.release()
+        _thread_slots.release()
 
 
 def _close(fd: int) -> None:
@@ -38,7 +38,7 @@ def _close(fd: int) -> None:
     with contextlib.suppress(OSError):
         found = os.fstat(fd)
         large = not found.st_nlink and found.st_size >= LARGE_BYTES
-    if not (large and _places.acquire(blocking=False)):
+    if not (large and _thread_slots.acquire(blocking=False)):
         os.close(fd)
         return
     try:
@@ -49,7 +49,7 @@ def _close(fd: int) -> None:
 
 @contextlib.contextmanager
 def _held_open(path: str) -> Iterator[None]:
-    """Keep a large file open while it loses its name."""
+    """Keep a large file open while it is unlinked, so that a thread can free its blocks."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):
             if os.stat(path).st_size >= LARGE_BYTES:

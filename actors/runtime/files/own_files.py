@@ -23,19 +23,19 @@ class OwnFiles(LargeFiles):
         self._released = False
 
     def open(self, path: str, flags: int, mode: int = 0o644) -> int:
-        self._check()
+        self._check_not_released()
         fd = super().open(path, flags, mode)
         self._open[fd] = None
         return fd
 
     def duplicate(self, fd: int) -> int:
-        self._check()
+        self._check_not_released()
         copy = super().duplicate(fd)
         self._open[copy] = None
         return copy
 
     def lock(self, path: str) -> int:
-        self._check()
+        self._check_not_released()
         fd = super().lock(path)
         self._open[fd] = None
         return fd
@@ -49,7 +49,7 @@ class OwnFiles(LargeFiles):
 
     def read_file(self, path: str, limit: int) -> bytes:
         # Opening a log reads ten small files. Their descriptors do not outlive this call, so they are not noted.
-        self._check()
+        self._check_not_released()
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         try:
             data = os.read(fd, min(limit, PAGE))
@@ -68,6 +68,6 @@ class OwnFiles(LargeFiles):
         while self._open:
             super().close(self._open.popitem()[0])
 
-    def _check(self) -> None:
+    def _check_not_released(self) -> None:
         if self._released:
             raise OSError(errno.EBADF, "the actor of these files has ended")

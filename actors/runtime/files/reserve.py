@@ -36,7 +36,7 @@ HEAD = 8
 # How many pieces one operation may take. Another program may be quicker to use a piece, and XFS wants several free
 # pieces before it makes a file or a socket.
 DRAWS = 12
-# With less free space than this, a start tries whether it can make files. XFS shows free blocks that it does not give.
+# Below this free space, a start tests whether it can create files. XFS reports free blocks that it does not allocate.
 DOUBTFUL = 16 * 1024 * 1024
 
 _allowance = cache(host.allowance)
@@ -152,7 +152,7 @@ def _has_room(data_dir: str) -> bool:
 
 
 def above_half(data_dir: str, files: Files) -> int:
-    """By how many bytes the file is larger than half of the size at its beginning; negative if it is smaller."""
+    """The file's size minus half of the base size in its header; may be negative."""
     with contextlib.suppress(OSError):
         fd = files.open(f"{data_dir}/{NAME}", os.O_RDONLY)
         try:

@@ -20,7 +20,7 @@ from ...messages import Hello, Work
 from .actor_exit import ActorExit
 from .actor_scope import ActorScope, frames_in
 
-# Cancelled timers are forgotten once so many have gathered.
+# The least number of timers at which the cancelled ones are removed.
 TIMERS_MIN = 64
 
 
@@ -163,14 +163,14 @@ class ActorLoop(asyncio.AbstractEventLoop):
         number = self._timers_made = self._timers_made + 1
         timers = self._timers
         timer = timers[number] = self.process.call_at(
-            when, self.enter, self._ring, number, callback, *arguments, context=context
+            when, self.enter, self._fire_timer, number, callback, *arguments, context=context
         )
         if len(timers) >= self._prune_at:
             self._timers = timers = {key: kept for key, kept in timers.items() if not kept.cancelled()}
             self._prune_at = max(TIMERS_MIN, 2 * len(timers))
         return timer
 
-    def _ring(self, number: int, callback: Callable[..., object], *arguments: Any) -> None:
+    def _fire_timer(self, number: int, callback: Callable[..., object], *arguments: Any) -> None:
         """If this call was held, an earlier callback may have cancelled the timer since."""
         timer = self._timers.pop(number, None)
         if timer is not None and not timer.cancelled():
@@ -185,10 +185,10 @@ class ActorLoop(asyncio.AbstractEventLoop):
         # A pending task is thrown away with its actor, which is no reason for a warning.
         task._log_destroy_pending = False  # type: ignore[attr-defined]
         self._tasks[task] = made
-        task.add_done_callback(self._forget)
+        task.add_done_callback(self._remove_task)
         return task
 
-    def _forget(self, task: asyncio.Task[Any]) -> None:
+    def _remove_task(self, task: asyncio.Task[Any]) -> None:
         self._tasks.pop(task, None)
 
     def run_in_executor(self, executor: Executor | None, work: Callable[..., Any], *arguments: Any) -> Any:  # type: ignore[override]
@@ -198,19 +198,19 @@ class ActorLoop(asyncio.AbstractEventLoop):
     # What the loop of the process does for an actor, in tasks of its own
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
-        await self._borrow(self.process.sock_connect(sock, address), sock)
+        await self._run_in_process_loop(self.process.sock_connect(sock, address), sock)
 
     async def sock_recv(self, sock: Any, nbytes: int) -> bytes:
-        received: bytes = await self._borrow(self.process.sock_recv(sock, nbytes), sock)
+        received: bytes = await self._run_in_process_loop(self.process.sock_recv(sock, nbytes), sock)
         return received
 
     async def sock_sendall(self, sock: Any, data: Any) -> None:
-        await self._borrow(self.process.sock_sendall(sock, data), sock)
+        await self._run_in_process_loop(self.process.sock_sendall(sock, data), sock)
 
     async def getaddrinfo(self, host: Any, port: Any, **named: Any) -> Any:
-        return await self._borrow(self.process.getaddrinfo(host, port, **named))
+        return await self._run_in_process_loop(self.process.getaddrinfo(host, port, **named))
 
-    async def _borrow(self, coroutine: Coroutine[Any, Any, Any], sock: Any = None) -> Any:
+    async def _run_in_process_loop(self, coroutine: Coroutine[Any, Any, Any], sock: Any = None) -> Any:
         """The result of this coroutine, which the loop of the process runs."""
         task = self.process.create_task(coroutine)
         done = self.create_future()

@@ -9,7 +9,7 @@ from typing import Final, final
 
 @final
 class Clock:
-    """``skew`` tells by how many milliseconds a fault on purpose has moved the time; None without such a fault."""
+    """``skew`` returns the offset of an injected clock fault in milliseconds; None without such a fault."""
 
     def __init__(self) -> None:
         self.skew: Callable[[], int] | None = None

@@ -16,7 +16,7 @@ THREADS, BACKGROUND = 8, 2
 
 
 class DiskQueue:
-    """An actor goes on while it waits here. It has at most one place for each kind of job."""
+    """The queue of disk jobs. An actor keeps running while it waits, with at most one entry for each kind of job."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop, threads: Callable[[int, str], Executor]) -> None:
         self._loop = loop
@@ -25,7 +25,7 @@ class DiskQueue:
         self._background: deque[Callable[[], None]] = deque()
         # The jobs that run: whether they are urgent, and their callbacks.
         self._running: dict[Future[Any], tuple[bool, Callable[[Future[Any]], None]]] = {}
-        self._planned = False
+        self._scheduled = False
 
     @property
     def crowded(self) -> bool:
@@ -35,7 +35,7 @@ class DiskQueue:
     def wait(self, loop: asyncio.AbstractEventLoop, begin: Callable[[], None], *, urgent: bool) -> None:
         """Call ``begin`` as the actor of this loop once a thread is free, and never within other code of the actor."""
         (self._urgent if urgent else self._background).append(partial(run_as, loop, begin))
-        self._plan()
+        self._schedule()
 
     def start(self, work: Callable[[], object], done: Callable[[Future[Any]], None], *, urgent: bool) -> None:
         """Take the free thread. ``done`` is called in the loop of the process, also if the actor has ended."""
@@ -45,24 +45,24 @@ class DiskQueue:
 
     def _ended(self, future: Future[Any]) -> None:
         _, done = self._running.pop(future)
-        self._plan()
+        self._schedule()
         done(future)
 
-    def _next(self) -> deque[Callable[[], None]] | None:
+    def _next_queue(self) -> deque[Callable[[], None]] | None:
         if len(self._running) >= THREADS:
             return None
         if self._background and sum(not urgent for urgent, _ in self._running.values()) < BACKGROUND:
             return self._background
         return self._urgent or None
 
-    def _plan(self) -> None:
-        if not self._planned and self._next():
-            self._planned = True
-            self._loop.call_soon(self._turn)
+    def _schedule(self) -> None:
+        if not self._scheduled and self._next_queue():
+            self._scheduled = True
+            self._loop.call_soon(self._start_jobs)
 
-    def _turn(self) -> None:
+    def _start_jobs(self) -> None:
         for _ in range(THREADS):
-            if waiting := self._next():
+            if waiting := self._next_queue():
                 waiting.popleft()()
-        self._planned = False
-        self._plan()
+        self._scheduled = False
+        self._schedule()

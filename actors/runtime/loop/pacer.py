@@ -1,5 +1,8 @@
 """The long work of all actors of a process, in turns between which the event loop serves its clients.
 
+A *job* is a generator that yields after each short step. A *line* is one actor's queue of jobs. A *turn* is a time
+slice. A *claim* is a lock that a job takes before it uses much memory.
+
 The actors share one budget. With a budget each, a request for a thousand partitions would stop the loop for seconds.
 """
 
@@ -69,7 +72,7 @@ class Pacer:
         return len(waiting) == 1
 
     def pass_on(self) -> None:
-        """Grant the next claim of each kind whose holder is done, has ended, or is paused with its memory."""
+        """Grant the next claim of each kind whose holder is done, has ended, or is paused."""
         for waiting in self._claims.values():
             while waiting and (waiting[0][0].over or waiting[0][1].halted):
                 waiting.popleft()
@@ -85,9 +88,9 @@ class Pacer:
         if not self._planned:
             self._planned = True
             # With one ``call_soon`` the turn would come before the sockets that are ready by then.
-            self._loop.call_soon(self._loop.call_soon, self._look, self._loop.time())
+            self._loop.call_soon(self._loop.call_soon, self._run_or_pause, self._loop.time())
 
-    def _look(self, since: float) -> None:
+    def _run_or_pause(self, since: float) -> None:
         self._spent = 0.0
         if self._ready and self._loop.time() - since > IDLE_S and all(line.background for line in self._ready):
             self._pause = self._loop.call_later(PAUSE_S, self._turn)
@@ -184,14 +187,16 @@ class Line:
                 self._jobs.popleft()
             return True
         if isinstance(need, Aside):
-            self.loop.run_in_executor(self._pacer.threads(), need.call).add_done_callback(partial(self._returned, need))
+            self.loop.run_in_executor(self._pacer.threads(), need.call).add_done_callback(
+                partial(self._thread_done, need)
+            )
             return False
         if isinstance(need, Wait):
             need.begin(partial(self._pacer.ready, self))
             return False
         return not isinstance(need, Claim) or self._pacer.claim(need, self)
 
-    def _returned(self, need: Aside, future: asyncio.Future[Any]) -> None:
+    def _thread_done(self, need: Aside, future: asyncio.Future[Any]) -> None:
         # A closed line never looks at the error, and asyncio would end the actor for that.
         future.exception()
         need.call = future.result

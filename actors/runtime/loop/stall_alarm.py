@@ -1,6 +1,6 @@
-"""An alarm for deadlines of others, which notices when its own actor has not run.
+"""A timer for the timeouts of peers. It detects a *stall*: a time in which its own actor has not run.
 
-An actor that gets no CPU reads no heartbeat and sends no answer. That time is not the fault of those whom it waits for.
+An actor that gets no CPU reads no heartbeat and sends no answer. That time must not count against its peers.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class StallAlarm(Component):
         super().__init__(loop)
         self._due = due
         self._stalled = stalled
-        self._alarm = Alarm(loop, self._ring)
+        self._alarm = Alarm(loop, self._on_timer)
         self._late_at = math.inf
 
     def time(self) -> float:
@@ -50,7 +50,7 @@ class StallAlarm(Component):
             self._alarm.set(at)
             self._late_at = max(now, at) + LATE_S
 
-    def _ring(self) -> None:
+    def _on_timer(self) -> None:
         self.time()
         self._late_at = math.inf
         self._due()

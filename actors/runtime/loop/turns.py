@@ -1,4 +1,4 @@
-"""The turns and timers of a process's event loop, in a compiled module (docs/design/event-loops.md#compiled-code)."""
+"""The iterations and timers of a process's event loop, compiled (docs/design/event-loops.md#compiled-code)."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def new_loop() -> asyncio.AbstractEventLoop:
     """An event loop for a process of the tree."""
     selector = selectors.DefaultSelector()
     loop: Any = asyncio.SelectorEventLoop(selector)
-    # A small request reads the clock ten times: without a call in Python around it.
+    # A small request reads the clock ten times, so asyncio's Python wrapper is bypassed.
     loop.time = monotonic
     if type(selector).__name__ == "EpollSelector" and sys.version_info[:2] <= _NEWEST_PYTHON and not loop.get_debug():
         turns = _Turns(loop)

@@ -21,7 +21,7 @@ class Journal:
 
     def __init__(self, descriptor: int) -> None:
         self._descriptor = descriptor
-        self._again_at = 0.0
+        self._retry_at = 0.0
 
     @staticmethod
     def behind(descriptor: int) -> Journal | None:
@@ -33,12 +33,12 @@ class Journal:
         return None
 
     def keep(self) -> None:
-        """Connect again, at most once in a while, if the other end has gone."""
+        """Reconnect if the journal has closed the connection, at most once in ``AGAIN_S``."""
         poll = select.poll()
         poll.register(self._descriptor, 0)
-        if not poll.poll(0) or time.monotonic() < self._again_at:
+        if not poll.poll(0) or time.monotonic() < self._retry_at:
             return
-        self._again_at = time.monotonic() + AGAIN_S
+        self._retry_at = time.monotonic() + AGAIN_S
         with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as fresh:
             # A journal that is about to start must not block this process.
             fresh.setblocking(False)

@@ -22,25 +22,25 @@ class Recent(Generic[T]):
     def __init__(self, most: int, decoder: msgspec.msgpack.Decoder[list[tuple[int, T]]]) -> None:
         self._most = most
         self._decoder = decoder
-        self._loose: list[tuple[int, T]] = []
+        self._uncompressed: list[tuple[int, T]] = []
         # Each pack with its latest time. A clock may have been set back within a pack.
         self._packs: deque[tuple[int, bytes]] = deque(maxlen=-(-most // PACKED_TOGETHER))
 
     def add(self, at: int, item: T) -> None:
-        self._loose.append((at, item))
-        if len(self._loose) == PACKED_TOGETHER:
+        self._uncompressed.append((at, item))
+        if len(self._uncompressed) == PACKED_TOGETHER:
             # zlib's default tables would take more memory than all packs.
             packer = zlib.compressobj(level=1, wbits=11, memLevel=2)
-            data = packer.compress(msgspec.msgpack.encode(self._loose)) + packer.flush()
-            self._packs.append((max(at for at, _ in self._loose), data))
-            self._loose.clear()
+            data = packer.compress(msgspec.msgpack.encode(self._uncompressed)) + packer.flush()
+            self._packs.append((max(at for at, _ in self._uncompressed), data))
+            self._uncompressed.clear()
 
     def since(self, first: int) -> list[T]:
         """The items from this time on, in the order in which they were added."""
-        surplus = len(self._packs) * PACKED_TOGETHER + len(self._loose) - self._most
+        surplus = len(self._packs) * PACKED_TOGETHER + len(self._uncompressed) - self._most
         found: list[tuple[int, T]] = []
         for latest, data in self._packs:
             if latest >= first:
                 found += self._decoder.decode(zlib.decompress(data))[max(surplus, 0) :]
             surplus -= PACKED_TOGETHER
-        return [item for at, item in found + self._loose[max(surplus, 0) :] if at >= first]
+        return [item for at, item in found + self._uncompressed[max(surplus, 0) :] if at >= first]

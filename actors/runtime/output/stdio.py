@@ -40,9 +40,9 @@ class Outlet(io.RawIOBase):
         # Makes the note about dropped lines, which goes before the next line that gets through.
         self.note: Callable[[int], str] = missing_lines
         self._journal = Journal.behind(descriptor)
-        os.register_at_fork(after_in_child=self._forget)
+        os.register_at_fork(after_in_child=self._reset_after_fork)
 
-    def _forget(self) -> None:
+    def _reset_after_fork(self) -> None:
         """Reset the count in a forked child: the parent reports its own dropped lines."""
         self._missing = 0
 

@@ -14,7 +14,7 @@ import time
 
 from logeion import host
 
-LOOK_S = 30.0
+CHECK_S = 30.0
 # Python looks for cycles after 700 new objects by default. That is after every few starts of an actor.
 YOUNG = 5_000
 # After so many collections of the youngest objects their survivors are looked at again. Each adds about 5 ms to that.
@@ -48,13 +48,13 @@ class GarbageCollector:
         self._large = self._counting = False
         gc.set_threshold(YOUNG, MIDDLE, OLD)
         if serves_clients:
-            gc.callbacks.append(self._collected)
-        loop.call_later(LOOK_S, self._look)
+            gc.callbacks.append(self._on_collection)
+        loop.call_later(CHECK_S, self._collect_if_due)
 
     def _is_large(self) -> bool:
         return self._serves_clients and sys.getallocatedblocks() - self._inherited > LARGE_BLOCKS
 
-    def _collected(self, phase: str, info: dict[str, int]) -> None:
+    def _on_collection(self, phase: str, info: dict[str, int]) -> None:
         """Keep Python from a full collection of its own while the process is large."""
         if phase == "stop" and info["generation"]:
             large = self._large = self._is_large()
@@ -75,7 +75,7 @@ class GarbageCollector:
         if self._counting:
             self._loop.call_later(COUNT_S, self._count_young)
 
-    def _look(self) -> None:
+    def _collect_if_due(self) -> None:
         now, began = self._loop.time(), time.thread_time()
         if now >= self._not_before or sys.getallocatedblocks() - self._alive > PUT_OFF_BLOCKS:
             if self._needs_full(now):
@@ -83,7 +83,7 @@ class GarbageCollector:
                 self._alive, self._needless_at = sys.getallocatedblocks(), now
             host.give_back_memory()
             self._not_before = now + (time.thread_time() - began) / TIME_SHARE
-        self._loop.call_later(LOOK_S, self._look)
+        self._loop.call_later(CHECK_S, self._collect_if_due)
 
     def _needs_full(self, now: float) -> bool:
         grown = sys.getallocatedblocks() - self._alive

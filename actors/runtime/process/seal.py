@@ -1,4 +1,4 @@
-"""Thespian's own port, closed to strangers.
+"""Authentication for Thespian's own port.
 
 Thespian unpickles whatever reaches it, on all interfaces. Here every frame is authenticated with HMAC-SHA256 under a
 key of this start of the tree *before* anything is unpickled; what is then unpickled may name only Thespian's own
@@ -60,7 +60,7 @@ class _Unpickler(pickle.Unpickler):
 
 
 class Sealer:
-    """Thespian's serializer: ``dumps`` seals, ``loads`` opens or raises ``SealError``."""
+    """Thespian's serializer: ``dumps`` adds an HMAC, and ``loads`` verifies it or raises ``SealError``."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key

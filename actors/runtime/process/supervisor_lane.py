@@ -29,15 +29,15 @@ from ...messages import AnyMessage, Hello, ListActors, Message
 log: logging.Logger = logging.getLogger("logeion.actors.runtime.supervisor_lane")
 
 NAME = "supervisor"
-# Where the command asks the Supervisor whether its loop turns.
+# The socket at which the command checks that the Supervisor is responsive.
 LIFE = "life"
-# The command needs two connections there: one asks for signs of life, one waits for the end.
+# The command needs two connections there: one sends pings, and one waits for the Supervisor's exit.
 ASKING_MAX = 8
 # How many bytes Node may leave unread before it loses the lane.
 UNREAD_MAX = 8 * 1024 * 1024
 FRAME_MAX = 1024 * 1024
 # How many messages of Node may wait until the lane to the Supervisor is open.
-UNSAID_MAX = 10_000
+UNSENT_MAX = 10_000
 
 
 class Listener:
@@ -152,13 +152,13 @@ class NodeEnd(Listener):
                 self._close(error.strerror or str(error))
                 break
             if not data:
-                last = self._parsed()
+                last = self._parse_frames()
                 self._close("")
                 return last
             self._in += data
-        return self._parsed()
+        return self._parse_frames()
 
-    def _parsed(self) -> list[AnyMessage]:
+    def _parse_frames(self) -> list[AnyMessage]:
         messages: list[AnyMessage] = []
         while len(self._in) >= 8:
             try:
@@ -190,7 +190,7 @@ class NodeEnd(Listener):
 
 
 class Life(Listener):
-    """Where the Supervisor gives the command a sign of life: every byte that comes is sent back.
+    """The Supervisor's liveness socket: it echoes every byte that the command sends.
 
     This socket is separate from Node's lane, so that a hung Node does not make the Supervisor look hung. A connection
     also tells by its end that the Supervisor has ended.
@@ -198,67 +198,67 @@ class Life(Listener):
 
     def __init__(self, run_dir: Path) -> None:
         super().__init__(socket_path(run_dir, LIFE))
-        self._asking: list[socket.socket] = []
+        self._connections: list[socket.socket] = []
 
     @property
     def descriptors(self) -> list[int]:
         """The descriptors of the listener and of the connections."""
-        return super().descriptors + [asker.fileno() for asker in self._asking]
+        return super().descriptors + [connection.fileno() for connection in self._connections]
 
     def answer(self) -> None:
         """Echo the bytes that have come. There is one command, so only the newest connections are kept."""
         if (new := self.accept()) is not None:
-            self._asking.append(new)
-        for asking in list(self._asking):
+            self._connections.append(new)
+        for connection in list(self._connections):
             try:
-                data = asking.recv(64)
+                data = connection.recv(64)
                 if data:
-                    asking.send(data)
+                    connection.send(data)
                 else:
-                    self._leave(asking)
+                    self._disconnect(connection)
             except (BlockingIOError, InterruptedError):
                 pass
             except OSError:
-                self._leave(asking)
-        for asking in self._asking[:-ASKING_MAX]:
-            self._leave(asking)
+                self._disconnect(connection)
+        for connection in self._connections[:-ASKING_MAX]:
+            self._disconnect(connection)
 
-    def _leave(self, asking: socket.socket) -> None:
-        asking.close()
-        self._asking.remove(asking)
+    def _disconnect(self, connection: socket.socket) -> None:
+        connection.close()
+        self._connections.remove(connection)
 
 
 class SupervisorEnd:
-    """Node's end. The first message opens the lane; each later lane begins by asking for the list of processes."""
+    """Node's end. The first message opens the lane; each later lane begins by requesting the list of processes."""
 
     def __init__(
         self, loop: asyncio.AbstractEventLoop, run_dir: Path, on_message: Callable[[AnyMessage], None]
     ) -> None:
         self._loop = loop
         self._path = socket_path(run_dir, NAME)
-        self._heard = on_message
-        self._unsaid: deque[Message] = deque(maxlen=UNSAID_MAX)
+        self._on_message = on_message
+        self._unsent: deque[Message] = deque(maxlen=UNSENT_MAX)
         self._kept: KeptLane | None = None
-        self._met = False
+        self._was_connected = False
 
     def tell(self, message: Message) -> None:
         """Send this message as soon as the lane to the Supervisor is open."""
         if self._kept is not None and self._kept.lane is not None:
             self._kept.lane.tell(message)
             return
-        self._unsaid.append(message)
+        self._unsent.append(message)
         if self._kept is None:
             self._kept = KeptLane(
                 self._loop,
                 partial(dial, self._loop, self._path),
                 on_open=self._on_open,
-                on_message=lambda lane, request, message, frame: self._heard(message),
+                on_message=lambda lane, request, message, frame: self._on_message(message),
                 on_closed=lambda lane, reason: log.warning("the lane to the supervisor is closed: %s", reason),
             )
 
     def _on_open(self, lane: Lane) -> None:
-        if self._met:
+        if self._was_connected:
             lane.tell(ListActors())
-        self._met = True
-        while self._unsaid:
-            lane.tell(self._unsaid.popleft())
+        self._was_connected = True
+        while self._unsent:
+            lane.tell(self._unsent.popleft())
