@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from ...settings.sections import AclsSection
 
 # JSON log lines show this name, and users filter by it.
-log: logging.Logger = logging.getLogger("logeion.actors.runtime.permissions")
+log: logging.Logger = logging.getLogger("logeion.actors.runtime.rights")
 
 TOPIC, GROUP, CLUSTER = ResourceType.TOPIC, ResourceType.GROUP, ResourceType.CLUSTER
 TRANSACTIONAL_ID = ResourceType.TRANSACTIONAL_ID
