@@ -25,6 +25,8 @@ ALLOWED = (
     ("tests/client/", "Tansu: "),
     ("tests/client/test_broker.py::", "kills processes of Logeion; KAFKA_BOOTSTRAP names another broker"),
     ("tests/client/test_sync.py::", "stops a process of Logeion; KAFKA_BOOTSTRAP names another broker"),
+    # `make client-peer` runs them against Apache Kafka.
+    ("tests/client/test_queues.py::", "Apache Kafka has no retry delays"),
 )
 REQUIRED = os.environ.get("LOGEION_REQUIRE_ALL") == "1"
 
