@@ -45,7 +45,8 @@ class Run:
 
     def __init__(self, bootstrap: str, producers: int) -> None:
         self.bootstrap, self.producers = bootstrap, producers
-        self.settings = {"bootstrap.servers": bootstrap, "log_level": 3}
+        # At this level, librdkafka logs the requests that time out.
+        self.settings = {"bootstrap.servers": bootstrap, "log_level": 4}
         self.stopping, self.flushed = threading.Event(), threading.Event()
         # By producer and partition.
         self.sent: Counter[tuple[int, int]] = Counter()
@@ -122,7 +123,7 @@ class Run:
         """Each key must have its last value. Returns how many records the compaction has removed."""
         table, count = {}, 0
         for message in self._records("table", 1, lambda: True):
-            assert int(message.value()) == message.offset(), f"an update before {message.offset()} is lost or doubled"
+            assert int(message.value()) == message.offset(), f"offset {message.offset()} has update {message.value()}"
             table[int(message.key())] = message.offset()
             count += 1
         assert table == {key_of(update): update for update in range(self.updates)}, "a key has lost its last value"

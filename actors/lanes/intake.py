@@ -25,6 +25,9 @@ GATHERED_MAX = 256 * 1024 * 1024
 STALL_PART, STALL_S = 0.05, 0.5
 # A frame is huge above this part of the memory for requests. Huge frames leave half of that memory to the others.
 HUGE_PART = 1 / 16
+# Frames above BULK_BYTES fill only this part of that memory. A connection gets one frame in for each wait, so a client
+# with many small requests would otherwise fall behind until it times out, and send them again.
+BULK_BYTES, BULK_PART = 128 * 1024, 7 / 8
 
 
 class Taker(Protocol):
@@ -41,9 +44,10 @@ class Taker(Protocol):
 
 
 class Requests(Protocol):
-    """The memory for requests. Whole frames hold ``bytes`` of it."""
+    """The memory for requests. Whole frames hold ``bytes`` of it, and those above BULK_BYTES ``bulk_bytes``."""
 
     bytes: int
+    bulk_bytes: int
     limit: int
 
     def begin_wait(self, who: object) -> None:
@@ -141,10 +145,12 @@ class Intake:
                 stream.proceed()
 
     def _has_room(self, requests: Requests, size: int) -> bool:
-        used = requests.bytes + self._reserved
-        if used >= requests.limit and not self._is_huge(size):
-            used -= max(self._reserved_by_huge - requests.limit // 2, 0)
-        return used < requests.limit
+        reserved = self._reserved
+        if self._reserved_by_huge and not self._is_huge(size):
+            reserved -= max(self._reserved_by_huge - requests.limit // 2, 0)
+        if size > BULK_BYTES and requests.bulk_bytes + reserved >= requests.limit * BULK_PART:
+            return False
+        return requests.bytes + reserved < requests.limit
 
     def _is_huge(self, size: int) -> bool:
         return self.requests is not None and size > self.requests.limit * HUGE_PART

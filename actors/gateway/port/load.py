@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ...lanes.intake import intake
+from ...lanes.intake import BULK_BYTES, intake
 from ...runtime.cluster.limit_reports import LimitReports
 from ...settings.memory import SETTING
 
@@ -17,6 +17,7 @@ class Load:
 
     def __init__(self, limit: int, reports: LimitReports) -> None:
         self.bytes: int = 0
+        self.bulk_bytes: int = 0
         # Whether connections must stop reading; ``wait`` tells them when they may read on.
         self.full: bool = False
         self.limit: int = limit
@@ -26,11 +27,15 @@ class Load:
     def add(self, size: int) -> None:
         """Count the bytes of a new request."""
         self.bytes += size
+        if size > BULK_BYTES:
+            self.bulk_bytes += size
         self.full = self.bytes >= self.limit
 
     def less(self, size: int) -> None:
         """A request's bytes were released."""
         self.bytes -= size
+        if size > BULK_BYTES:
+            self.bulk_bytes -= size
         if intake.waiting:
             intake.admit_waiting()
         if self.full and self.bytes < self.limit:

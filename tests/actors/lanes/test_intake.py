@@ -6,6 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from logeion.actors.gateway.port.load import Load
 from logeion.actors.lanes.intake import Intake
 
 LIMIT = 1_600
@@ -14,7 +15,7 @@ LIMIT = 1_600
 class Clients:
     def __init__(self) -> None:
         self.intake, self.loop = Intake(), Mock()
-        self.requests = self.intake.requests = Mock(bytes=0, limit=LIMIT)
+        self.requests = self.intake.requests = Mock(bytes=0, bulk_bytes=0, limit=LIMIT)
 
     def begin(self, size: int, frames: int = 1) -> Mock:
         stream = Mock(loop=self.loop, frames=frames)
@@ -72,3 +73,21 @@ def test_stalled_frames_that_hold_too_much_lose_the_oldest_connection() -> None:
         clients.look_for_stalls()
         clients.look_for_stalls()
     assert [stream.close.called for stream in streams] == [True, False, False, False]
+
+
+def test_small_requests_do_not_wait_behind_a_bulk_import() -> None:
+    clients, bulk, small = Clients(), 1_000_000, 20_000
+    load = clients.intake.requests = Load(64 * bulk, Mock())
+
+    def send(size: int) -> Mock:
+        stream = clients.begin(size)
+        if stream.proceed.called:
+            load.add(size)
+            clients.intake.end(stream)
+        return stream
+
+    waiting = [stream for stream in map(send, [bulk] * 70) if not stream.proceed.called]
+    assert all(send(small).proceed.called for _ in range(300)) and not load.full
+    load.less(bulk)
+    clients.intake.admit_waiting()
+    assert waiting[0].proceed.called and not waiting[1].proceed.called, "nor do small requests starve the import"

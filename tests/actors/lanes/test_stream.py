@@ -268,7 +268,7 @@ def test_unfinished_frames_beyond_the_limit_end_the_oldest(monkeypatch: pytest.M
 
 def test_a_frame_that_would_fit_into_one_read_waits_for_memory_too(fresh_intake: Intake) -> None:
     async def body() -> None:
-        requests = fresh_intake.requests = Mock(bytes=0, limit=1 << 20)
+        requests = fresh_intake.requests = Mock(bytes=0, bulk_bytes=0, limit=1 << 20)
         sender, sock = socket.socketpair()
         end = End(sock, trusted=False)
         sender.sendall(framed(bytes(30_000)))
