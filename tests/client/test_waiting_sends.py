@@ -74,7 +74,8 @@ def test_a_retry_that_becomes_due_just_before_the_sender_waits_is_sent(monkeypat
             async def send_and_stall() -> None:
                 await send_ready()
                 if not producer._sender.wake.is_set():
-                    await asyncio.sleep(1)  # beyond the backoff, as if another thread held the interpreter
+                    # As if another thread held the interpreter.
+                    await asyncio.sleep(1)  # nothing may happen until the backoff has passed
 
             monkeypatch.setattr(producer._sender, "_send_ready", send_and_stall)
             broker.hold = False
