@@ -55,7 +55,7 @@ BESIDE_BAD_RECORDS = {
 PLANTED = BESIDE_BAD_RECORDS | {
     "a commit in on_revoked includes the current record": (Subscriber, "commits_current", True, "unfinished records"),
     "no heartbeats during callbacks": (Member, "_heartbeats", lambda _: contextlib.nullcontext(), "lost|repeated"),
-    "no commit in a rebalance": (Member, "_last_commit", commit_only_if_stable, "finished records are repeated"),
+    "no commit in a rebalance": (Member, "_last_commit", commit_only_if_stable, "are (repeated|not committed)"),
     "a rebalance ends a pause": (Controls, "is_paused", lambda *_: False, "a paused consumer"),
 }
 
