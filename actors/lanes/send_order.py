@@ -1,7 +1,8 @@
 """The order in which frames leave when many lanes share one connection. *Pure.*
 
 Frames of one lane stay in order. Between lanes, those that had nothing waiting take every other turn: a small request
-passes the megabytes of other lanes, and keeps none of them from leaving.
+passes the megabytes of other lanes, and keeps none of them from leaving. The other lanes alternate by bytes, not by
+frames. Otherwise a lane with small frames would fall ever further behind those with large ones.
 """
 
 from __future__ import annotations
@@ -9,9 +10,13 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Iterator
 from itertools import chain
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from logeion.wire.buffers import Buffer
+
+# A lane with a backlog sends so many bytes before the next such lane does. A frame counts as FRAME_BYTES_MIN at least.
+SHARE_BYTES: Final = 256 * 1024
+FRAME_BYTES_MIN: Final = 1024
 
 
 class QueuedFrame(NamedTuple):
@@ -34,6 +39,8 @@ class SendOrder:
         self._fresh: deque[int] = deque()
         self._served: deque[int] = deque()
         self._fresh_turn = True
+        # What the first lane of ``_served`` has sent of its share.
+        self._share_used = 0
 
     def size(self, lane: int) -> int:
         """How many bytes of this lane wait."""
@@ -58,9 +65,17 @@ class SendOrder:
         lane = lanes.popleft()
         frames = self._frames[lane]
         frame = frames.popleft()
+        stays_first = False
+        if lanes is self._served:
+            used = self._share_used + max(frame.size, FRAME_BYTES_MIN)
+            stays_first = bool(frames) and used < SHARE_BYTES
+            self._share_used = used if stays_first else 0
         if frames:
             self._sizes[lane] -= frame.size
-            self._served.append(lane)
+            if stays_first:
+                self._served.appendleft(lane)
+            else:
+                self._served.append(lane)
         else:
             del self._frames[lane], self._sizes[lane]
             self.waiting = bool(self._frames)

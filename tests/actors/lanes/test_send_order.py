@@ -70,3 +70,13 @@ def test_what_is_dropped_leaves_no_turn_behind() -> None:
     assert order.drop(2) == []
     assert len(order.drop(1)) == 1
     assert taken(order) == ["3a", "3b"]
+
+
+def test_a_backlog_of_small_frames_keeps_up_beside_large_ones() -> None:
+    order = SendOrder()
+    for _ in range(100):
+        order.put(1, frame("small", 20_000))
+        order.put(2, frame("large", 900_000))
+    first = taken(order)[:110]
+    assert first.count("small") == 100
+    assert "large" in first[10:30], "the large frames leave too"
