@@ -17,6 +17,7 @@ from logeion.actors.settings.kafka_names import KAFKA_SETTINGS, equivalent
 from logeion.actors.settings.loading import keys, load
 from logeion.actors.storage import compaction, upkeep
 from logeion.actors.tree import command, options
+from logeion.cli.main import cli
 from logeion.cli.node.up import up
 from logeion.log.config import BROKER_NAMES, TOPIC_CONFIGS
 from logeion.wire.errors import ConfigError
@@ -111,6 +112,6 @@ def test_the_images_command_advertises_what_the_manuals_compose_file_says(monkey
     loaded = []
     monkeypatch.setattr(command, "run", lambda flags: loaded.append(options.settings(flags)))
     for variables in ({"LOGEION_LISTENERS__PORT": "1"}, yaml.safe_load(compose)["services"]["kafka"]["environment"]):
-        assert CliRunner().invoke(up, json.loads(words)[1:], env=variables).exit_code == 0
+        assert CliRunner().invoke(up, json.loads(words)[1:], env=variables, **cli.context_settings).exit_code == 0
     told = [list(map(advertised, each.config.listeners.all())) for each in loaded]
     assert told == [["127.0.0.1:9092"], ["kafka:9092", "127.0.0.1:9092"]]
