@@ -83,7 +83,7 @@ class ProducerSettings(TypedDict, total=False):
     """Keeps retries from duplicating or reordering records. Default: on with ``acks="all"``, which it needs."""
     linger_ms: float
     """How long a batch waits for more records before it is sent. A value that you set also holds while a caller
-    waits for a result. Default: ``5``, or less if a caller waits."""
+    waits for a result. Default: 5, or less if a caller waits."""
     batch_size: int
     """The size at which a partition's batch is full. Default: ``1_000_000``."""
     max_request_size: int
