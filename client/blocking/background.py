@@ -20,6 +20,7 @@ from ..forks import closed_here, headless, not_picklable, of_the_parent, watch
 from ..net.cluster import Cluster, lone_cluster
 from . import greenlets
 from .log_relay import LOGGERS, LogRelay
+from .waiting import wait_interruptibly
 
 T = TypeVar("T")
 log: logging.Logger = logging.getLogger("logeion.client")
@@ -97,7 +98,7 @@ class _Call(Generic[T]):
 
     def wait(self, timeout_s: float | None) -> None:
         """Raises TimeoutError, and what a signal handler raises."""
-        if not self._ended.acquire(timeout=-1 if timeout_s is None else max(timeout_s, 0.0)):
+        if not wait_interruptibly(lambda seconds: self._ended.acquire(timeout=seconds), timeout_s):
             raise TimeoutError
 
     def result(self) -> T:

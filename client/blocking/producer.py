@@ -33,6 +33,7 @@ from ..settings import StandaloneProducerSettings, checked
 from ..topics import Topic
 from .background import Background, closed, leaving_s, log, opened, own_cluster
 from .consumer import Consumer
+from .waiting import wait_interruptibly
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -430,7 +431,7 @@ class Producer:
         def room() -> bool:
             return self._closed or not self._staged_bytes or self._staged_bytes + size <= self._stage_limit
 
-        if not self._room.wait_for(room, limit):
+        if not wait_interruptibly(lambda seconds: self._room.wait_for(room, seconds), limit):
             raise BufferFullError(
                 f"the producer's buffer (buffer_memory) is full, and had no room for another record within {limit:g} s "
                 "(max_block_ms)",
@@ -568,7 +569,7 @@ class Producer:
         try:
             self._awaited.append((future, wake))
             self._wake()
-            known.acquire(timeout=-1 if timeout is None else max(0.0, timeout))
+            wait_interruptibly(lambda seconds: known.acquire(timeout=seconds), timeout)
         finally:
             waiting = False
         if not future.done():
