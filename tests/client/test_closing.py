@@ -21,6 +21,7 @@ from logeion.client.aio import subscriber
 from logeion.client.errors import ClosedError
 from logeion.compat.kafka import ConsumerRebalanceListener, KafkaConsumer, TopicPartition
 from logeion.compat.kafka.errors import IllegalStateError
+from tests.harness.interrupts import raises_keyboard_interrupt
 
 COUNT = 10
 CLASSIC = {"heartbeat_interval_ms": 100, "session_timeout_ms": 6000}
@@ -146,7 +147,7 @@ def test_ctrl_c_during_a_wait_leaves_the_group_with_what_was_read(bootstrap: str
     consumer = make(bootstrap, topic, group_id=f"{topic}-group", **CLASSIC)
     seen: list[bytes] = []
     other = when(lambda: waits(consumer, seen), lambda: os.kill(os.getpid(), signal.SIGINT))
-    with pytest.raises(KeyboardInterrupt):
+    with raises_keyboard_interrupt():
         read(consumer, seen)
     other.join()
     consumer.close()

@@ -13,6 +13,7 @@ import pytest
 
 import logeion
 from logeion.client.blocking import waiting
+from tests.harness.interrupts import raises_keyboard_interrupt
 from tests.harness.polling import until
 
 HOUR_MS = 3_600_000
@@ -36,7 +37,7 @@ def ctrl_c_to_another_thread(caller):
 
     thread = threading.Thread(target=press)
     thread.start()
-    with pytest.raises(KeyboardInterrupt):
+    with raises_keyboard_interrupt():
         yield
     thread.join()
 
