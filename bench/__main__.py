@@ -11,7 +11,7 @@ import sys
 import time
 from collections.abc import Sequence
 
-from bench.harness import report, results, sigterm
+from bench.harness import cloud_disks, report, results, sigterm
 from logeion import builds
 from tests.harness.tools import ROOT
 
@@ -24,6 +24,9 @@ def obstacle(names: Sequence[str]) -> str | None:
         return "the code differs from its commit: commit it, or make a trial such as `python -m bench.ordinary`"
     if settings := results.settings():
         return f"the tables are of the default settings: unset {' '.join(settings)}"
+    if "cloud-disk" in (names or results.STEPS) and (reason := cloud_disks.obstacle()):
+        others = " ".join(name for name in results.STEPS if name != "cloud-disk")
+        return f'the step cloud-disk cannot run: {reason}. For the other steps: make bench STEPS="{others}"'
     if builds.available().name != "compiled":
         return f"the tables are of the compiled build, but this one is {builds.available()}: see `make compile`"
     return None

@@ -6,13 +6,13 @@ follow a plus: `waiting+librdkafka`, `waiting+tls+acls`, `2000+480` (partitions)
 details. With `acls` the nodes authorize each request, and ACLs allow the anonymous clients their topic and groups. That
 holds for a whole run, so all its loads must have the variant. It is not offered for Kafka.
 
-`--cloud-disk 2 --loads 500+1000+aged --seconds 40` runs old logs on a disk with syncs of 2 ms and 3,000 IOPS, and needs
+`--cloud-disk 2` runs `500+1000+aged` in rounds of 30 s: old logs on a disk with syncs of 2 ms and 3,000 IOPS. It needs
 root. The nodes of a system share its disk. The IOPS include what a round has left in the page cache.
 
 In `transactions`, 8 producers of librdkafka commit transactions of three records. Each counts as one record.
 
 `highest` searches for the highest rate with a p99 under 100 ms. It bisects rates that are 15 % apart: from
-1,000 to 64,000 records a second, with three nodes from 250 to 16,000. There are as many searches as `--rounds`. The row
+1,000 to 64,000 records a second, with three nodes from 250 to 16,000. A rate must pass most of its `--rounds`. The row
 has the figures at the rate that was found, so only its records/s compare like with like.
 
 Each system starts once, and they carry the load in turn. An idle Kafka would take much of a core from the others, so it
@@ -72,10 +72,14 @@ PUBLISHED = {1: "logeion-ack,logeion-os,kafka,kafka-sync,plain-ack", 3: "logeion
 WARM_S = {1: 80.0, 3: 220.0}
 # The wait for the last answers counts against a round's rate, and three nodes answer later.
 ROUND_S = {1: 4.0, 3: 6.0}
+# The defaults with a cloud disk. The kernel writes dirty pages every 30 s, so a shorter round counts too many IOPS.
+CLOUD_LOAD, CLOUD_SYSTEMS, CLOUD_ROUND_S = "500+1000+aged", "logeion-ack,kafka", 30.0
 # Where the search for the highest rate ends.
 LOWEST_RATE = {1: 1000, 3: 250}
 # Kafka is warm for a load once its JIT compiler takes less than this share, as the median of three rounds in a row.
-WARM_JIT_PERCENT, WARM_ROUNDS_MAX = 5.0, 40
+WARM_JIT_PERCENT = 5.0
+# By the number of nodes: the time limit of those rounds, for each load and each Kafka.
+WARM_ROUNDS_S = {1: 60.0, 3: 90.0}
 WARMING = load_named("2000")
 COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
 FIGURES = (*COMPARED, "MiB", "JIT %", "clients' cores", "others' cores")
@@ -186,19 +190,20 @@ class Rivals:
         """Unmeasured rounds until each Kafka is warm. A JVM compiles again when clients or their rate change."""
         for key in [key for key in self.clusters if key.startswith("kafka")]:
             shares: list[float] = []
-            for _ in range(WARM_ROUNDS_MAX):
+            last_start = time.monotonic() + WARM_ROUNDS_S[self.nodes] - seconds
+            while not shares or time.monotonic() < last_start:
                 shares.append(self.run(key, load, seconds, "warm-up").get("JIT %", 100.0))
                 if len(shares) >= 3 and statistics.median(shares[-3:]) < WARM_JIT_PERCENT:
                     break
 
 
-def search(rivals: Rivals, load: Load, seconds: float, number: int) -> dict[str, Round]:
+def search(rivals: Rivals, load: Load, seconds: float, rounds: int) -> dict[str, list[Round]]:
     """One search for the highest rate of each system. The systems alternate."""
-    searches = {key: highest_rate.Search(LOWEST_RATE[rivals.nodes]) for key in rivals.clusters}
+    searches = {key: highest_rate.Search(LOWEST_RATE[rivals.nodes], rounds) for key in rivals.clusters}
     while unfinished := {key: each for key, each in searches.items() if each.untried}:
         for key, each in unfinished.items():
-            each.note(rivals.run(key, replace(load, rate=each.rate), seconds, f"search {number} at {each.rate}/s"))
-    return {key: each.result() for key, each in searches.items()}
+            each.note(rivals.run(key, replace(load, rate=each.rate), seconds, f"search at {each.rate}/s"))
+    return {key: [each.result()] for key, each in searches.items()}
 
 
 def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> Rounds:
@@ -210,19 +215,18 @@ def measure(rivals: Rivals, loads: list[Load], options: argparse.Namespace) -> R
     for load in sorted(loads, key=lambda load: (load.partitions, load.searched)):
         if load.searched:
             load = replace(load, rate=highest_rate.Search(LOWEST_RATE[rivals.nodes]).rate)
-        if not load.name.isdigit():
+        if not load.name.isdigit() and load.name != "highest":
             # Another kind of load runs other code of a JVM.
             rivals.warm(load, warm_s / 5)
         if warm_s:
             rivals.warm_by_rounds(load, options.seconds)
+        if load.searched:
+            rounds[load.name] = search(rivals, load, options.seconds, options.rounds)
+            continue
         rounds[load.name] = {key: [] for key in rivals.clusters}
         for number in range(1, options.rounds + 1):
-            if load.searched:
-                turns = search(rivals, load, options.seconds, number)
-            else:
-                turns = {key: rivals.run(key, load, options.seconds, f"round {number}") for key in rivals.clusters}
-            for key, figures in turns.items():
-                rounds[load.name][key].append(figures)
+            for key, found in rounds[load.name].items():
+                found.append(rivals.run(key, load, options.seconds, f"round {number}"))
     return rounds
 
 
@@ -290,10 +294,12 @@ def main() -> None:
         "--warm-seconds",
         type=float,
         help="of unmeasured load for each Kafka (default 80, with three nodes 220), and a fifth of that before "
-        "`waiting`, `highest` and each variant; Logeion gets at most 2. Unless it is 0, unmeasured rounds follow",
+        "`waiting` and each variant; Logeion gets at most 2. Unless it is 0, unmeasured rounds follow",
     )
     parser.add_argument("--folder", type=Path, default=None, help="where the nodes keep their data (default: TMPDIR)")
     parser.add_argument("--cloud-disk", type=float, default=0, metavar="SYNC_MS", help="gives each system a cloud disk")
+    if parser.parse_args().cloud_disk:
+        parser.set_defaults(loads=CLOUD_LOAD, seconds=CLOUD_ROUND_S)
     options, origin = parser.parse_args(), results.begin()
     nodes = options.nodes
     options.seconds = options.seconds or ROUND_S[nodes]
@@ -312,7 +318,8 @@ def main() -> None:
             trees["earlier"] = check_out(options.earlier, Path(scratch) / "earlier")
         for name, code in trees.items():
             known |= {f"{name}-{flush}": partial(logeion_trio, flush=flush, code=code) for flush in ("os", "ack")}
-        default = ",".join(f"{name}-ack" for name in ("logeion", *trees)) if trees else PUBLISHED[nodes]
+        published = CLOUD_SYSTEMS if options.cloud_disk else PUBLISHED[nodes]
+        default = ",".join(f"{name}-ack" for name in ("logeion", *trees)) if trees else published
         keys = (options.systems or default).split(",")
         for flush in ("os", "ack"):
             ours = SYSTEMS[f"logeion-{flush}"]
@@ -330,7 +337,7 @@ def main() -> None:
             tls = acls or any(load.tls for load in loads)
             rivals = Rivals(stack, Path(scratch) / str(nodes), systems, nodes, tls, options.cloud_disk)
             rounds = measure(rivals, loads, options)
-            results.save_step(f"ordinary-{nodes}", origin, parameters, rounds)
+            results.save_step("cloud-disk" if options.cloud_disk else f"ordinary-{nodes}", origin, parameters, rounds)
             print(report.heading(f"An ordinary load, {nodes} node(s)"))
             print(tables(rounds), flush=True)
 

@@ -6,6 +6,7 @@ import os
 import signal
 import subprocess
 import sys
+from unittest.mock import Mock
 
 import pytest
 
@@ -23,7 +24,7 @@ def searched(limit, beyond, stalled_round=None):
     while search.untried:
         carried = search.rate <= limit and len(search.tried) != stalled_round
         search.note({"p99 ms": 99.0, "flaw": None} if carried else beyond)
-        assert len(search.tried) <= 10
+        assert len(search.tried) <= 11
     return search.result()
 
 
@@ -32,6 +33,32 @@ def test_one_stall_does_not_change_the_result_of_a_search(stalled_round):
     slow = {"p99 ms": 120.0, "flaw": None}
     for limit in range(1000, 73_000, 250):
         assert searched(limit, slow, stalled_round)["records/s"] == searched(limit, slow)["records/s"]
+
+
+def test_one_good_round_of_three_does_not_carry_a_rate():
+    search = highest_rate.Search(1000)
+    while search.untried:
+        for p99_ms in 99.0, 120.0, 120.0:
+            search.note({"p99 ms": p99_ms, "flaw": None})
+    assert search.result()["flaw"] == "a p99 of 120 ms, at 1000/s"
+
+
+@pytest.mark.parametrize(("jit", "seconds", "rounds"), [(1.0, 4, 3), (50.0, 4, 10), (50.0, 30, 1), (50.0, 300, 1)])
+def test_the_warm_up_ends_when_kafka_is_warm_or_at_its_time_limit(jit, seconds, rounds, monkeypatch):
+    rivals = Mock(nodes=1, clusters=["logeion-ack", "kafka"], run=Mock(return_value={"JIT %": jit}))
+    monkeypatch.setattr(ordinary, "time", Mock(monotonic=lambda: rivals.run.call_count * (seconds + 2)))
+    ordinary.Rivals.warm_by_rounds(rivals, ordinary.WARMING, seconds)
+    assert rivals.run.call_count == rounds
+
+
+def test_a_fixed_rate_has_all_rounds_and_a_search_has_one_result():
+    def run(key, load, seconds, what):
+        return dict.fromkeys(ordinary.FIGURES, 1.0) | {"flaw": "slow" if load.rate > 4000 else None}
+
+    loads = [ordinary.load_named(name) for name in ("2000", "highest")]
+    found = ordinary.measure(Mock(nodes=1, clusters=["kafka"], run=run), loads, Mock(warm_seconds=None, rounds=3))
+    assert [turn["records/s"] for turn in found["highest"]["kafka"]] == [4000]
+    assert "3 of 3" in ordinary.tables(found)
 
 
 @pytest.mark.parametrize("beyond", [{"p99 ms": 100.0, "flaw": None}, {"p99 ms": 5.0, "flaw": "slow"}, {"flaw": "hang"}])

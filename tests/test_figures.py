@@ -11,6 +11,7 @@ from unittest.mock import Mock
 import pytest
 
 from bench import __main__ as steps
+from bench import ordinary
 from bench.figures import pages, plot, speed, text
 from bench.harness import report, results
 from bench.harness.results import Origin, Result
@@ -96,6 +97,24 @@ def test_the_clients_table_has_medians_with_ranges_and_keeps_cpu_and_elapsed_tim
     assert "aiokafka 1.2" in caption.replace("\n", " ")
 
 
+@pytest.mark.parametrize(
+    ("turn", "cell"), [({"acked": 1, "flaw": "slow"}, "overloaded"), ({"flaw": "the clients hang"}, "failed")]
+)
+def test_the_readme_has_the_cloud_disk_and_the_clients_with_the_commit_of_each(turn, cell):
+    good = dict.fromkeys(ordinary.FIGURES, 20.0) | {"IOPS": 300.0, "flaw": None}
+    disk = {ordinary.CLOUD_LOAD: {"logeion-ack": [turn], "kafka": [good]}}
+    sends = {"logeion": [{CPU: 11.0}], "confluent-kafka": [{CPU: 4.0}]}
+    first, second = (Origin("", commit, "compiled", "", MACHINE) for commit in ("abc1234", "def5678"))
+    found = {
+        "cloud-disk": Result(first, {"rounds": 1}, disk),
+        "clients": Result(second, {"rounds": 1, "clients": list(sends)}, {"send": sends}),
+    }
+    readme = pages.block("headline", found).replace("\n", " ")
+    assert all(f"IOPS | {cell} | 300 |" in shown for shown in (readme, pages.block("cloud-disk", found)))
+    assert "| Logeion | confluent-kafka |" in readme and "| sending | 11 | 4.0 |" in readme
+    assert "abc1234 and def5678" in readme and "still took up to 20 %" in readme
+
+
 def test_a_client_that_fails_late_loses_only_its_own_figures():
     from bench.micro.clients import __main__ as clients  # needs confluent-kafka
 
@@ -174,6 +193,8 @@ def test_a_trial_replaces_no_result_and_says_so(checkout, monkeypatch, capsys, w
 
 def test_make_bench_refuses_at_once_what_it_would_not_publish(checkout, monkeypatch):
     assert "no such step: strat" in steps.obstacle(["strat"])
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    assert re.search("cloud-disk cannot run: .* need root .* STEPS=", steps.obstacle([]))
     monkeypatch.setenv("LOGEION_NODE__GATEWAYS", "2")
     assert "unset LOGEION_NODE__GATEWAYS" in steps.obstacle([])
     (checkout / "code.py").write_text("edited")

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import statistics
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 from typing import Any, NamedTuple
 
+from bench.figures import clients
 from bench.figures.text import Results, caption, distinct, number, table
 from bench.harness.highest_rate import P99_MS
 from bench.harness.results import Result
@@ -31,6 +32,9 @@ CASES = SYSTEMS | {
     "traced": "on, all traces",
 }
 OVERLOADED = "overloaded"
+CLOUD_LOAD = "500+1000+aged"
+# From this share of its JIT compiler on, the README says that Kafka was not warm.
+COLD_JIT_PERCENT = 10
 
 
 class Figure(NamedTuple):
@@ -69,6 +73,8 @@ HEADLINE = [
     Figure("ordinary-1", "p50 ms", "2,000 records/s: median latency, ms", "2000"),
     Figure("ordinary-1", "p50 ms", "10,000 records/s: median latency, ms", "10000"),
     Figure("ordinary-3", "p50 ms", "three nodes, 2,000 records/s: median latency, ms", "2000"),
+    Figure("cloud-disk", "p50 ms", "simulated cloud disk, 500 records/s: median latency, ms", CLOUD_LOAD),
+    Figure("cloud-disk", "IOPS", "simulated cloud disk, 500 records/s: IOPS", CLOUD_LOAD),
     Figure("ordinary-1", "records/s", "64 producers of single records: records/s", "waiting"),
     Figure("ordinary-1", "CPU µs a record", "CPU for a single record, µs", "waiting"),
     Figure("batches", "produce MB/s", "batches of 1 MB: MB/s produced"),
@@ -96,6 +102,8 @@ FIGURES = [
     highest("ordinary-1"),
     *at_rates("ordinary-3", 500, 2000),
     highest("ordinary-3"),
+    *(Figure("cloud-disk", name, load=CLOUD_LOAD) for name in ("IOPS", "p50 ms", "p99 ms", "CPU µs a record")),
+    Figure("cloud-disk", "MiB", "memory, MiB", CLOUD_LOAD),
     *(Figure("batches", f"{what} {unit}") for what in ("produce", "consume") for unit in ("MB/s", "CPU-s/GB")),
     *(figure for figure in HEADLINE if figure.step in ("start", "failover")),
     Figure("partitions", "created s", "creation of {partitions:,} partitions, s"),
@@ -142,6 +150,12 @@ def method(*results: Result) -> str:
     return f"Medians of {rounds} rounds{f', beside Apache Kafka {kafka}' if kafka else ''}."
 
 
+def jit_shares(figures: Iterable[Figure], found: Results) -> list[float]:
+    """The median share of Kafka's JIT compiler, for each figure that has one."""
+    jit = ([turn["JIT %"] for turn in figure.rounds(found, "kafka") if "JIT %" in turn] for figure in figures)
+    return [statistics.median(shares) for shares in jit if shares]
+
+
 def disturbances(figures: Sequence[Figure], found: Results) -> Iterator[str]:
     """How warm Kafka was, and how idle the machine."""
     by_load = {figure.load: figure for figure in figures}.values()
@@ -150,8 +164,7 @@ def disturbances(figures: Sequence[Figure], found: Results) -> Iterator[str]:
         turns = (turn for figure in by_load for case in cases for turn in figure.rounds(found, case))
         return [turn[name] for turn in turns if name in turn]
 
-    jit = ([turn["JIT %"] for turn in figure.rounds(found, "kafka") if "JIT %" in turn] for figure in by_load)
-    if shares := [statistics.median(of_load) for of_load in jit if of_load]:
+    if shares := jit_shares(by_load, found):
         where = " at the load where it worked most" if len(shares) > 1 else ""
         yield f"Kafka's JIT compiler took {max(shares):.0f} % of its CPU time{where}."
     if shares := of_all_rounds("long JIT %", "mirrormaker"):
@@ -178,7 +191,12 @@ def headline(found: Results) -> list[str]:
         "A dash means not measured.",
     ]
     notes += [f'"{OVERLOADED.title()}": the system did not carry the whole load.'] * (OVERLOADED in shown)
-    return [shown, caption(results, *notes, command="make bench")]
+    if (share := max(jit_shares(figures, found), default=0)) >= COLD_JIT_PERCENT:
+        notes.append(f"Kafka's JIT compiler still took up to {share:.0f} % of its CPU time, which favours Logeion.")
+    if of_clients := clients.headline(found):
+        results.append(found["clients"])
+        notes.append(f"The clients have {found['clients'].parameters['rounds']} rounds, all against Logeion.")
+    return [shown, *of_clients, caption(results, *notes, command="make bench")]
 
 
 def plot(found: Results) -> list[str]:

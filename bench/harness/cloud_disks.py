@@ -15,11 +15,17 @@ BYTES = 8 << 30
 CLONE_NEWNS = 0x20000
 
 
+def obstacle() -> str:
+    """Why this process cannot make cloud disks. Empty if it can."""
+    reason = sandbox.obstacle()
+    return reason and f"a cloud disk is a part of a test host, and {reason}"
+
+
 @contextlib.contextmanager
 def cloud_disks(folder: Path, names: Iterable[str], sync_ms: float) -> Iterator[dict[str, Disk]]:
     """A mounted disk for each name. The caller gets its own mount namespace, so even a kill leaves no mount behind."""
-    if obstacle := sandbox.obstacle():
-        sys.exit(f"a cloud disk is a part of a test host, and {obstacle}")
+    if reason := obstacle():
+        sys.exit(reason)
     if ctypes.CDLL(None).unshare(CLONE_NEWNS):
         sys.exit("a cloud disk needs a mount namespace, which the kernel refuses")
     sandbox.run("mount", "--make-rprivate", "/")

@@ -12,9 +12,11 @@ STEPS, FACTOR = 5, 2 ** (1 / 5)
 class Search:
     """One search on one system. Offer ``rate`` and call ``note``, while a rate is ``untried``."""
 
-    def __init__(self, lowest: int) -> None:
+    def __init__(self, lowest: int, rounds: int = 3) -> None:
+        self._rounds = rounds
         self.untried = [round(lowest * FACTOR**step) for step in range(2**STEPS - 1)]
         self.tried: list[dict[str, Any]] = []
+        self._best: dict[str, Any] | None = None
 
     @property
     def rate(self) -> int:
@@ -23,18 +25,20 @@ class Search:
     def note(self, figures: dict[str, Any]) -> None:
         """Takes the figures of a round at ``rate``. A round that does not count has not carried it.
 
-        A rate must fail twice. One stall of the machine spoils a round's p99, and a bisection never goes back.
+        A rate is carried if most of its rounds are, and gets no more rounds once that is decided. One stall of the
+        machine spoils a round's p99, and a bisection never goes back.
         """
-        is_second = any(earlier["records/s"] == self.rate for earlier in self.tried)
         flaw = figures["flaw"] or (f"a p99 of {figures['p99 ms']:.0f} ms" if figures["p99 ms"] >= P99_MS else None)
         self.tried.append(figures | {"records/s": float(self.rate), "flaw": flaw and f"{flaw}, at {self.rate}/s"})
         middle = len(self.untried) // 2
-        if not flaw:
+        at_rate = [turn for turn in self.tried if turn["records/s"] == self.rate]
+        failed = sum(bool(turn["flaw"]) for turn in at_rate)
+        if 2 * (len(at_rate) - failed) > self._rounds:
+            self._best = self.tried[-1]
             del self.untried[: middle + 1]
-        elif is_second:
+        elif 2 * failed >= self._rounds:
             del self.untried[middle:]
 
     def result(self) -> dict[str, Any]:
-        """The round of the highest rate that was carried, or else that of the lowest rate with its flaw."""
-        carried = [figures for figures in self.tried if not figures["flaw"]]
-        return (carried or self.tried)[-1] | {"tried": self.tried}
+        """The last round of the highest rate that was carried, or else that of the lowest rate with its flaw."""
+        return (self._best or self.tried[-1]) | {"tried": self.tried}

@@ -22,6 +22,8 @@ PUBLISHED, TRIALS = ROOT / "bench/results", ROOT / "build/trials"
 STEPS = {
     "ordinary-1": "python -m bench.ordinary --nodes 1",
     "ordinary-3": "python -m bench.ordinary --nodes 3",
+    "cloud-disk": "python -m bench.ordinary --cloud-disk 2",
+    "clients": "python -m bench.micro.clients",
     "start": "python -m bench.start",
     "batches": "python -m bench.batches",
     "failover": "python -m bench.failover",
@@ -30,7 +32,6 @@ STEPS = {
     "mirror": "python -m bench.mirror",
     "tiering": "python -m bench.tiering",
     "tracing": "python -m bench.tracing",
-    "clients": "python -m bench.micro.clients",
 }
 
 
