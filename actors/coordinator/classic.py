@@ -9,8 +9,9 @@ A group rebalances in these steps:
    answers the joins. One member is the group's leader, and gets all subscriptions.
 4. That client computes the assignments. Its ``sync`` stores them, enters STABLE and answers the parked syncs.
 
-The state changes here at once. The answers are sent only when the records made before them are committed (``Step``),
-and a Coordinator that cannot commit ends its process. So no client ever sees a state that the log does not hold.
+The state changes here at once. The answers are sent only when the records made before them are committed (``Step``).
+So no client ever sees a state that the log does not hold. A refused append is sent again; after a doubtful one the
+actor exits.
 """
 
 from __future__ import annotations

@@ -133,10 +133,10 @@ class GroupIndex:
         offsets = self._machine(group, found[0].values(), found[1].values()).offsets
         return OffsetsFetched(offsets=offsets.fetch(request.partitions, stable=request.require_stable))
 
-    def about(self, group: str, question: Callable[[], T]) -> Steps[T]:
-        """The answer to a question that decodes this group. The index must not change during the steps."""
+    def about(self, group: str, read: Callable[[], T]) -> Steps[T]:
+        """The result of ``read``, which decodes this group. The index must not change during the steps."""
         size = len(self._settled(group)) + len(self._pending.of(group))
-        return (yield from aside(question, long=size > LARGE_GROUP))
+        return (yield from aside(read, long=size > LARGE_GROUP))
 
     def entries(self) -> Steps[list[GroupEntry]]:
         """A list entry for every group. Only groups that have a record of their own must be decoded for that."""

@@ -190,7 +190,7 @@ class Queries(Component):
                 done(unanswered(reply))
 
         newest = query.timestamp == NEWEST
-        question = SearchRemote(
+        request = SearchRemote(
             topic_id=self._key[0],
             partition=self._key[1],
             epoch=query.epoch,
@@ -200,7 +200,7 @@ class Queries(Component):
             newest=newest,
         )
         self._remote_searches += 1
-        reads.call(question, on_reply)
+        reads.call(request, on_reply)
 
     def _searched(
         self, lane: Lane, request: int, message: FindOffset, whole: bool, found: OffsetFound | errors.KafkaError

@@ -29,7 +29,7 @@ VERDICT_S = 10.0
 VERDICTS_MAX = 1_000
 # The registry gives up earlier, and says why.
 JUDGE_S, CHECK_S = 12.0, 35.0
-# After a failure that kind of question is not asked for so long, so that the waiting batches do not fail one by one.
+# After a failure that kind of request is not sent for so long, so that the waiting batches do not fail one by one.
 PAUSE_S, WRITER_PAUSE_S = 0.5, 3.0
 IDLE_S = 60.0
 
@@ -45,7 +45,7 @@ class Validation:
         )
         self._verdicts: dict[m.SchemaUse, m.SchemaVerdict] = {}
         self._forget_at = float("-inf")
-        # By the question's class, and whether it needs the writer: until when it is not asked, and why.
+        # By the request's class, and whether it needs the writer: until when it is not sent, and why.
         self._paused: dict[tuple[type, bool], tuple[float, str]] = {}
 
     def close(self) -> None:
@@ -56,8 +56,8 @@ class Validation:
         ids = yield from self._check_ids(batch, header, config)
         uses = [use for use in ids.used if use.part in config.checked_payloads]
         if uses:
-            question = m.CheckPayloads(topic=self._topic, uses=uses)
-            reply = yield from self._ask(question, m.PayloadsChecked, CHECK_S, [bytes(batch)])
+            request = m.CheckPayloads(topic=self._topic, uses=uses)
+            reply = yield from self._ask(request, m.PayloadsChecked, CHECK_S, [bytes(batch)])
             if reply.refusal:
                 error = InvalidRecordError(reply.refusal)
                 error.records = tuple(reply.records)
@@ -66,7 +66,7 @@ class Validation:
     def _check_ids(self, batch: memoryview, header: BatchHeader, config: LogConfig) -> Steps[SchemaIds]:
         """Walks with what is known, then with the verdicts of the node's registry, then with those of the writer.
 
-        No question waits within a walk, which may hold the process's one large body.
+        No request waits within a walk, which may hold the process's one large body.
         """
         now = self._system.loop.time()
         if now >= self._forget_at or len(self._verdicts) > VERDICTS_MAX:
@@ -79,13 +79,13 @@ class Validation:
                 return ids
             if not ids.doubtful or asked == 2:
                 raise error
-            question = m.JudgeSchemas(topic=self._topic, uses=list(ids.doubtful), fresh=asked == 1)
-            reply = yield from self._ask(question, m.SchemasJudged, JUDGE_S)
-            self._verdicts.update(zip(question.uses, reply.verdicts, strict=True))
+            request = m.JudgeSchemas(topic=self._topic, uses=list(ids.doubtful), fresh=asked == 1)
+            reply = yield from self._ask(request, m.SchemasJudged, JUDGE_S)
+            self._verdicts.update(zip(request.uses, reply.verdicts, strict=True))
             asked += 1
 
     def _ask(
-        self, question: m.Message, expected: type[Reply], timeout_s: float, payload: Sequence[bytes] = ()
+        self, request: m.Message, expected: type[Reply], timeout_s: float, payload: Sequence[bytes] = ()
     ) -> Steps[Reply]:
         config, loop = self._system.config, self._system.loop
         if not config.registry.on:
@@ -93,8 +93,8 @@ class Validation:
                 f"the topic {self._topic} checks the schemas of its records, and node {config.node.id} has no schema "
                 "registry: set registry.port on every node, or turn the topic's validation off"
             )
-        fresh = isinstance(question, m.JudgeSchemas) and question.fresh
-        until, trouble = self._paused.get((type(question), fresh), (float("-inf"), ""))
+        fresh = isinstance(request, m.JudgeSchemas) and request.fresh
+        until, trouble = self._paused.get((type(request), fresh), (float("-inf"), ""))
         if loop.time() >= until:
             replies: list[m.Message | LaneError] = []
 
@@ -105,7 +105,7 @@ class Validation:
 
                 self._lanes.use(
                     m.REGISTRY,
-                    lambda lane: lane.call(question, payload, on_reply=answered, timeout_s=timeout_s),
+                    lambda lane: lane.call(request, payload, on_reply=answered, timeout_s=timeout_s),
                     answered,
                 )
 
@@ -114,5 +114,5 @@ class Validation:
             if isinstance(reply, expected):
                 return reply
             trouble = reply.reason if isinstance(reply, RefusedError) else f"it does not answer ({reply})"
-            self._paused[type(question), fresh] = loop.time() + (WRITER_PAUSE_S if fresh else PAUSE_S), trouble
+            self._paused[type(request), fresh] = loop.time() + (WRITER_PAUSE_S if fresh else PAUSE_S), trouble
         raise NotEnoughReplicasError(f"the schema registry cannot check the records now: {trouble}")

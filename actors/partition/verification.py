@@ -99,13 +99,13 @@ class Verification:
         self._waiting[header.producer_id, header.producer_epoch] = waiting
         lane, _request = cast(tuple[Lane, int], waiting[-1].ticket)
         known = self._log.producers.get(header.producer_id)
-        question = VerifyTransaction(
+        request = VerifyTransaction(
             producer_id=header.producer_id,
             producer_epoch=header.producer_epoch,
             epoch_reused=self._rules.ended_since(header, 0),
             marked_by=-1 if known is None else known.coordinator_epoch,
         )
-        lane.call(question, on_reply=partial(self._answered, header, self._log.end_offset), timeout_s=VERIFY_S)
+        lane.call(request, on_reply=partial(self._answered, header, self._log.end_offset), timeout_s=VERIFY_S)
 
     def _answered(self, header: BatchHeader, asked_at: int, reply: Message | LaneError) -> None:
         waiting = self._waiting.pop((header.producer_id, header.producer_epoch), None)
