@@ -33,7 +33,7 @@ from tests.harness.tools import require_commit
 from tests.harness.wire_client import WireClient, ask
 from tests.mirror.harness import assert_same, read
 
-LAST_RELEASE = "c6cf3d73"
+BEFORE_MIRRORS = "c6cf3d73"
 PASSWORD = "the-sources-password"
 SECRETS = Secrets({"sasl_plain_password": PASSWORD})
 
@@ -165,7 +165,7 @@ def test_only_the_metadata_log_has_the_password(broker: Broker, admin: logeion.A
 
 @pytest.mark.second_tier
 def test_the_data_of_the_last_release_goes_to_format_5(broker: Broker, tmp_path: Path) -> None:
-    require_commit(LAST_RELEASE)
+    require_commit(BEFORE_MIRRORS)
     definition = MirrorDefinition(name="west", source=Source(broker.bootstrap), topics=("theirs",))
 
     def fill(bootstrap: str, topic: str) -> None:
@@ -178,7 +178,7 @@ def test_the_data_of_the_last_release_goes_to_format_5(broker: Broker, tmp_path:
         cluster.sources = sources
         cluster.start(1)
 
-    with served(tmp_path, "a", commit=LAST_RELEASE) as cluster:
+    with served(tmp_path, "a", commit=BEFORE_MIRRORS) as cluster:
         target, earlier = cluster.bootstrap, cluster.sources
         fill(broker.bootstrap, "theirs")
         fill(target, "ours")

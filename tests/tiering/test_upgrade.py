@@ -13,12 +13,12 @@ from tests.harness.tools import require_commit
 
 pytestmark = [pytest.mark.second_tier, pytest.mark.release]
 
-LAST_RELEASE = "c6cf3d73"
+BEFORE_TIERING = "c6cf3d73"
 SETTINGS = ("remote.storage.enable=true", "logeion.remote.copy.max.lag.ms=1", "local.retention.ms=1")
 
 
 def test_an_old_topic_is_tiered_after_a_rolling_upgrade_and_keeps_its_start_when_a_node_loses_its_store(tmp_path):
-    require_commit(LAST_RELEASE)
+    require_commit(BEFORE_TIERING)
     (tmp_path / "store").mkdir()
     section = f'[tiering]\nurl = "{(tmp_path / "store").as_uri()}"\n'
     switch = ("topic", "config", "t", *(f"--set={setting}" for setting in SETTINGS))
@@ -35,7 +35,7 @@ def test_an_old_topic_is_tiered_after_a_rolling_upgrade_and_keeps_its_start_when
 
         until(lambda: found() == [value, value], 60, f"{key} is {value}")
 
-    with served(tmp_path, "ab", commit=LAST_RELEASE) as cluster:
+    with served(tmp_path, "ab", commit=BEFORE_TIERING) as cluster:
         with logeion.connect(cluster.bootstrap) as client, client.producer() as producer:
             client.admin.create_topic("t", partitions=2, replication_factor=1)
             for partition in (0, 1):
