@@ -144,7 +144,8 @@ long-tests: tools compile ## the tests that CI leaves out: long runs and whole m
 
 .PHONY: types
 types: install ## what a user's type checker sees of the built wheel: everything has a type
-	test -x .tools/types/bin/pyright || ($(PYTHON) -m venv .tools/types && .tools/types/bin/pip install -qq --disable-pip-version-check pyright)
+	test -x .tools/types/bin/pip || $(PYTHON) -m venv .tools/types
+	.tools/types/bin/pip install -qq --disable-pip-version-check pyright==1.1.414
 	rm -rf .tools/types/wheel
 	LOGEION_BUILD=plain $(PY) .ci/check_tree.py --wheel .tools/types/wheel
 	.tools/types/bin/pip install -qq --disable-pip-version-check --force-reinstall "$$(echo .tools/types/wheel/logeion-*.whl)[otel]"
