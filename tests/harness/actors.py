@@ -13,8 +13,13 @@ TITLE = re.compile(r"logeion\[(\d+)\] (\S+)(?: (.*?))?(?: epoch (\d+))?$")
 STATE, PARENT, THREADS, STARTED = 0, 1, 17, 19
 
 
-def _stat(pid: int) -> list[str]:
-    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+def _stat(pid: int) -> list[bytes]:
+    """Polls read this for every process of the machine, and a file object would cost more than the read."""
+    descriptor = os.open(f"/proc/{pid}/stat", os.O_RDONLY)
+    try:
+        return os.read(descriptor, 4096).rpartition(b")")[2].split(maxsplit=STARTED + 1)
+    finally:
+        os.close(descriptor)
 
 
 class Actor(NamedTuple):
@@ -50,7 +55,7 @@ class Processes:
                 continue
             with contextlib.suppress(OSError):
                 fields = _stat(int(entry.name))
-                if fields[STATE] != "Z":
+                if fields[STATE] != b"Z":
                     self._parents[int(entry.name)] = int(fields[PARENT])
                     self._started[int(entry.name)] = int(fields[STARTED])
 
@@ -87,5 +92,5 @@ def lives(pid: int, started: int) -> bool:
     """Whether this very process still runs. A zombie keeps its locks and files while one of its threads is left."""
     with contextlib.suppress(OSError):
         fields = _stat(pid)
-        return (fields[STATE] != "Z" or int(fields[THREADS]) > 1) and int(fields[STARTED]) == started
+        return (fields[STATE] != b"Z" or int(fields[THREADS]) > 1) and int(fields[STARTED]) == started
     return False

@@ -44,7 +44,7 @@ class Broker(Command):
 
     def pid_of(self, name: str) -> int:
         """The one process of this name, once there is exactly one."""
-        return int(until(lambda: self.pids(name) if len(self.pids(name)) == 1 else None, READY_S, name)[0])
+        return int(until(lambda: len(found := self.pids(name)) == 1 and found, READY_S, name)[0])
 
     def actors(self) -> dict[str, dict[str, Any]]:
         """The actors as the admin HTTP lists them, by id."""
@@ -84,7 +84,8 @@ class Broker(Command):
 
     def whole(self) -> bool:
         """Whether every fixed process is there, once."""
-        return all(len(self.pids(f"logeion[1] {name}")) == 1 for name in FIXED)
+        titles = [title for pid, title in self.processes().items() if pid != self.pid]
+        return all(sum(f"logeion[1] {name}" in title for title in titles) == 1 for name in FIXED)
 
 
 @contextlib.contextmanager
