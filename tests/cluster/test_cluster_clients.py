@@ -116,17 +116,21 @@ def moved(cluster: Cluster, topic: str) -> int:
     return int(replicas[0])
 
 
-def test_a_leader_that_moves_to_another_host_costs_a_producer_neither_an_error_nor_order(cluster: Cluster) -> None:
-    create_topic(cluster.bootstrap, "moving", 1, 3, IN_SYNC)
+@pytest.mark.parametrize("moves", [1, pytest.param(4, marks=pytest.mark.release)])
+def test_a_leader_that_moves_to_another_host_costs_a_producer_neither_an_error_nor_order(
+    cluster: Cluster, moves: int
+) -> None:
+    topic = f"moving-{moves}"
+    create_topic(cluster.bootstrap, topic, 1, 3, IN_SYNC)
     cluster.wait_healthy()
-    sender = Sender(cluster, "moving")
+    sender = Sender(cluster, topic)
     until(lambda: len(sender.acked) > 50, 30, "records acknowledged")
-    for _ in range(4):
-        moved(cluster, "moving")
+    for _ in range(moves):
+        moved(cluster, topic)
         since = len(sender.acked)
         until(lambda since=since: len(sender.acked) > since + 50, 30, "records acknowledged by the next leader")
     sender.finish()
-    assert read(cluster, "moving", len(sender.acked)) == list(range(len(sender.acked)))
+    assert read(cluster, topic, len(sender.acked)) == list(range(len(sender.acked)))
 
 
 def test_a_leader_that_dies_costs_a_producer_neither_an_error_nor_order(cluster: Cluster) -> None:

@@ -35,7 +35,9 @@ def freeze(nodes, node):
         os.kill(pid, signal.SIGSTOP)
 
 
-@pytest.mark.parametrize("moment", ["before the command", "at the confirmation"])
+@pytest.mark.parametrize(
+    "moment", [pytest.param("before the command", marks=pytest.mark.release), "at the confirmation"]
+)
 def test_a_node_that_has_just_died_is_decommissioned(tmp_path, monkeypatch, moment):
     with served(tmp_path, "ab") as nodes:
         if moment == "before the command":
@@ -88,7 +90,7 @@ def test_settings_change_although_the_first_node_has_just_died(tmp_path):
         assert "123456" in run(nodes, "cluster config --set message.max.bytes=123456")
 
 
-@pytest.mark.parametrize("in_the_move", [True, False])
+@pytest.mark.parametrize("in_the_move", [True, pytest.param(False, marks=pytest.mark.release)])
 def test_a_throttle_is_set_although_the_controller_has_just_died(tmp_path, in_the_move):
     async def work(cluster):
         admin = Admin(cluster)

@@ -273,18 +273,30 @@ def segments(broker: Broker) -> list[Path]:
     return sorted(directory(broker).glob("*.log"))
 
 
-@pytest.fixture
-def stopped(tmp_path: Path) -> Iterator[tuple[Broker, list[bytes]]]:
-    """A node that was stopped with some segments of the sick partition on disk, and what they hold."""
-    with running_broker(tmp_path / "node") as broker:
+@pytest.fixture(scope="module")
+def written(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, list[bytes]]:
+    """The data directory of a stopped node with some segments of the sick partition, and what they hold."""
+    with running_broker(tmp_path_factory.mktemp("written")) as broker:
         settle_topic(broker.bootstrap, SICK, 1, segment_bytes="65536")
         settle_topic(broker.bootstrap, WELL, 1)
         values = [b"%d " % number + os.urandom(5_000) for number in range(50)]
         assert produce(broker, SICK, values, batch=1) == [None] * 50
         assert produce(broker, WELL, [b"well"]) == [None]
         assert len(segments(broker)) > 2
-        broker.stop()
+        return broker.data, values
+
+
+@pytest.fixture
+def stopped(written: tuple[Path, list[bytes]], tmp_path: Path) -> Iterator[tuple[Broker, list[bytes]]]:
+    """A node with its own copy of that directory. The test starts it."""
+    data, values = written
+    broker = Broker(tmp_path / "node")
+    shutil.copytree(data, broker.data, symlinks=True)
+    try:
         yield broker, values
+        broker.stop()
+    finally:
+        broker.destroy()
 
 
 def unreadable(path: Path) -> None:
@@ -294,7 +306,12 @@ def unreadable(path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "damage", [lambda path: path.write_bytes(os.urandom(800)), lambda path: path.unlink()], ids=["garbage", "missing"]
+    "damage",
+    [
+        lambda path: path.write_bytes(os.urandom(800)),
+        pytest.param(lambda path: path.unlink(), marks=pytest.mark.release),
+    ],
+    ids=["garbage", "missing"],
 )
 def test_an_index_that_cannot_be_used_is_made_again(stopped: tuple[Broker, list[bytes]], damage: Any) -> None:
     broker, values = stopped
@@ -326,19 +343,18 @@ def test_an_index_that_cannot_be_read_is_named(stopped: tuple[Broker, list[bytes
     expect_offline(broker, path)
 
 
-def test_a_foreign_file_that_looks_like_a_segment_is_named(stopped: tuple[Broker, list[bytes]]) -> None:
+@pytest.mark.parametrize("offset", [pytest.param(7, marks=pytest.mark.release), 99])
+def test_a_foreign_file_that_looks_like_a_segment_is_named(stopped: tuple[Broker, list[bytes]], offset: int) -> None:
     broker, values = stopped
-    for name in ("00000000000000000007.log", "00000000000000000099.log"):
-        path = directory(broker) / name
-        path.write_bytes(b"not a log at all" * 1000)
-        expect_offline(broker, path)
-        assert path.read_bytes() == b"not a log at all" * 1000, "nobody has touched it"
-        broker.stop()
-        path.unlink()
-        broker.start()
-        until(lambda: fine(broker, SICK), 30, SICK)
-        assert consume(broker, SICK)[:50] == values
-        broker.stop()
+    path = directory(broker) / f"{offset:020d}.log"
+    path.write_bytes(b"not a log at all" * 1000)
+    expect_offline(broker, path)
+    assert path.read_bytes() == b"not a log at all" * 1000, "nobody has touched it"
+    broker.stop()
+    path.unlink()
+    broker.start()
+    until(lambda: fine(broker, SICK), 30, SICK)
+    assert consume(broker, SICK)[:50] == values
 
 
 def test_any_other_foreign_file_is_left_alone(stopped: tuple[Broker, list[bytes]]) -> None:

@@ -20,6 +20,7 @@ from tests.soak import in_flight
 
 # Processes of a node that are no actors of its Supervisor.
 UNLISTED = ("command", "admin", "logger")
+RUNS = SLICES | {"each-kind": {name: 1 for faults in SLICES.values() for name in faults}}
 
 
 @pytest.fixture(scope="module")
@@ -49,11 +50,11 @@ def test_every_node_lists_the_processes_that_run(cluster: Cluster) -> None:
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("of", SLICES)
+@pytest.mark.parametrize("of", marked(pytest.mark.release, RUNS, but={"each-kind"}))
 def test_what_was_acknowledged_survives_faults(cluster: Cluster, tmp_path: Path, of: str) -> None:
-    outcome = under_faults(cluster, tmp_path, f"faults-of-{of}", SLICES[of], seed=len(of), per_second=500)
+    outcome = under_faults(cluster, tmp_path, f"faults-of-{of}", RUNS[of], seed=len(of), per_second=500)
     assert outcome.acked > 200 and outcome.batches > 100, outcome
-    assert outcome.counts == SLICES[of]
+    assert outcome.counts == RUNS[of]
 
 
 @pytest.mark.parametrize(

@@ -127,7 +127,7 @@ def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_pat
         assert clients.outcomes == list(range(401))
 
 
-@pytest.mark.parametrize(("kind", "gateways"), [("tmpfs", 3), ("ext4", 1)])
+@pytest.mark.parametrize(("kind", "gateways"), [pytest.param("tmpfs", 3, marks=pytest.mark.release), ("ext4", 1)])
 def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str, gateways: int
 ) -> None:
@@ -163,7 +163,7 @@ def test_a_node_starts_serves_and_deletes_while_another_program_takes_all_space(
         clients.send("trimmed", 1)
 
 
-@pytest.mark.parametrize("kind", ["tmpfs", "ext4"])
+@pytest.mark.parametrize("kind", ["tmpfs", pytest.param("ext4", marks=pytest.mark.release)])
 def test_several_gateways_start_and_serve_reads_on_a_full_disk_with_a_spent_reserve(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:

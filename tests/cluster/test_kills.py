@@ -57,7 +57,12 @@ def test_no_process_outlives_the_command(broker: Broker) -> None:
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("name", ["controller", "node", "gateway", "supervisor", "admin"])
+@pytest.mark.parametrize(
+    "name",
+    marked(
+        pytest.mark.release, ["controller", "node", "gateway", "supervisor", "admin"], but={"gateway", "supervisor"}
+    ),
+)
 def test_a_real_fault_ends_a_process_instead_of_repeating_for_ever(broker: Broker, name: str, logs_of_nodes) -> None:
     pid = broker.pid_of(f"logeion[1] {name}")
     title = broker.processes()[pid]

@@ -35,7 +35,7 @@ def write_to_each(bootstrap: str) -> set[int | None]:
     return offsets
 
 
-@pytest.mark.parametrize("flush", ["ack", "os"])
+@pytest.mark.parametrize("flush", ["ack", pytest.param("os", marks=pytest.mark.release)])
 def test_many_partitions_stop_cleanly_keep_their_records_and_are_deleted(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, flush: str
 ) -> None:

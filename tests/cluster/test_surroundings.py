@@ -44,7 +44,7 @@ class Piped(Broker):
             return b""
 
 
-@pytest.fixture(params=[(), ("-n", "2")], ids=["one", "two"])
+@pytest.fixture(params=[(), pytest.param(("-n", "2"), marks=pytest.mark.release)], ids=["one", "two"])
 def piped(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Piped]:
     broker = Piped(tmp_path, *request.param)
     try:
@@ -110,7 +110,7 @@ class SlowDisk(Broker):
         super().start()
 
 
-@pytest.mark.parametrize("flush", ["ack", "os"])
+@pytest.mark.parametrize("flush", [pytest.param("ack", marks=pytest.mark.release), "os"])
 def test_a_stop_waits_for_a_busy_disk_and_is_clean(tmp_path: Path, flush: str) -> None:
     broker = SlowDisk(tmp_path)
     broker.start()
@@ -321,10 +321,18 @@ def left_by_two(tmp_path_factory: pytest.TempPathFactory) -> Path:
     [
         ("nodes.json", ["nodes.json: JSON is malformed", "try: restore this file"]),
         ("cluster.secret", ["holds 1 bytes", "try: remove"]),
-        ("node-1/meta.properties", ["node 1 did not start: ", "is damaged", "directory.id="]),
+        pytest.param(
+            "node-1/meta.properties",
+            ["node 1 did not start: ", "is damaged", "directory.id="],
+            marks=pytest.mark.release,
+        ),
         # This one has no vote, and no copy of the metadata log.
         ("node-2/meta.properties", ["node 2 did not start: ", "is damaged", "from a backup"]),
-        (f"node-1/{METADATA}/partition.metadata", ["node 1 did not start: ", "try: restore that file"]),
+        pytest.param(
+            f"node-1/{METADATA}/partition.metadata",
+            ["node 1 did not start: ", "try: restore that file"],
+            marks=pytest.mark.release,
+        ),
     ],
 )
 def test_one_damaged_node_of_several_is_named_with_its_file(
@@ -339,7 +347,7 @@ def test_one_damaged_node_of_several_is_named_with_its_file(
         assert word in "\n".join(done.stderr.splitlines()[-2:])
 
 
-@pytest.mark.parametrize("flags", [(), ("-n", "2")], ids=["one", "two"])
+@pytest.mark.parametrize("flags", [(), pytest.param(("-n", "2"), marks=pytest.mark.release)], ids=["one", "two"])
 def test_a_node_whose_directory_is_deleted_says_so_and_ends(tmp_path: Path, flags: tuple[str, ...]) -> None:
     """Else it would acknowledge records that nobody will find."""
     with running_broker(tmp_path, *flags) as broker:

@@ -128,7 +128,9 @@ def read_until(terminal: int, mark: bytes) -> bytes:
     return data
 
 
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT, signal.SIGHUP])
+@pytest.mark.parametrize(
+    "number", [signal.SIGTERM, pytest.param(signal.SIGINT, marks=pytest.mark.release), signal.SIGHUP]
+)
 def test_a_signal_stops_all_nodes_in_order(several: Several, number: signal.Signals) -> None:
     # Under nohup the tests ignore SIGHUP, and so would the nodes.
     several.start(preexec_fn=lambda: signal.signal(number, signal.SIG_DFL))
@@ -172,7 +174,7 @@ def test_the_end_of_the_tie_stops_all_nodes(several: Several) -> None:
     gone(before)
 
 
-@pytest.mark.parametrize("whole", [False, True], ids=["command", "tree"])
+@pytest.mark.parametrize("whole", [False, pytest.param(True, marks=pytest.mark.release)], ids=["command", "tree"])
 def test_a_node_that_is_killed_comes_back_by_itself_at_its_addresses(several: Several, whole: bool) -> None:
     several.start()
     first, second, third = several.details()
