@@ -278,9 +278,13 @@ ACTS = {
     ),
     "no-quota": Act(a_quota, QUOTAS, "Delete: user NAME", {}, Shop.quotas, []),
 }  # fmt: skip
+# CI submits each of these forms in another case or test. test_rights.py checks the permissions of their routes.
+FOR_RELEASE = {"create", "inherit", "trim", "tombstone", "redrive", "password", "quota"}
 
 
-@pytest.mark.parametrize("case", ACTS)
+@pytest.mark.parametrize(
+    "case", [pytest.param(case, marks=pytest.mark.release) if case in FOR_RELEASE else case for case in ACTS]
+)
 def test_an_act_needs_its_right_and_its_command_does_the_same(
     case: str, shop: Shop, editor: Page, viewer: Page, tmp_path: Path
 ) -> None:
