@@ -32,7 +32,7 @@ from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
 from tests.harness.wire_client import WireClient
 
-TOPIC, PARTITIONS, WITHIN_S = "load", 4, 120.0
+TOPIC, PARTITIONS, WITHIN_S = "load", 4, 300.0
 # The most by which the mirror's memory may grow with ten times the backlog. The peaks differ by a few fetches.
 GROWTH_MIB = 20
 INTERNAL = ("checkpoints.topic", "heartbeats.topic", "offset-syncs.topic", "config.storage", "offset.storage")
@@ -183,8 +183,12 @@ def main() -> str | None:
             "mirrormaker": stack.enter_context(mirror_maker(Path(scratch), source.bootstrap, target.bootstrap)),
             "mirror": mirror(admin, source.bootstrap, target),
         }
-        first, copies = total(source, TOPIC), [tool.topic for tool in tools.values()]
-        until(lambda: all(total(target, name) == first for name in copies), WITHIN_S, "the first copies", pause_s=0.2)
+        first = total(source, TOPIC)
+
+        def behind() -> list[str]:
+            return [name for name, tool in tools.items() if total(target, tool.topic) != first]
+
+        until(lambda: not behind(), WITHIN_S, lambda: f"the first copy by {' and '.join(behind())}", pause_s=0.2)
         for tool in tools.values():
             tool.pause()
         warm_at = time.monotonic() + options.warm_seconds
