@@ -159,8 +159,9 @@ class Queue(Part):
         return client.admin.queue_backlog("work")[TopicPartition("jobs", 0)]
 
     def check(self, client):
-        backlog = self.backlog(client)
-        assert (backlog.lag, backlog.dead) == (1, len(self.steps))
+        # The lag is unknown while the partition moves back to its preferred leader.
+        backlog = until(lambda: (found := self.backlog(client)).lag is not None and found, WAIT_S, "a known lag")
+        assert (backlog.lag, backlog.dead) == (1, len(self.steps)), backlog
         assert values(client, "dlq.work") == self.steps
 
 
