@@ -172,6 +172,7 @@ def test_an_upgrade_of_one_node_after_another_is_finalised_at_its_end(cluster: S
         return int(feature["level"])
 
     assert level() == 1
+    create(cluster, "upgraded", [2, 3, 4], min_insync_replicas="2")
     for node in (1, 4, 3, 2):
         if node == 2:
             refused = cluster.ask("cluster", "features", "--set", "metadata.version=2", code=1)
@@ -183,7 +184,7 @@ def test_an_upgrade_of_one_node_after_another_is_finalised_at_its_end(cluster: S
     assert level() == 1, "nothing is finalised by itself"
     cluster.ask("cluster", "features", "--set", "metadata.version=2")
     assert level() == 2
-    send(cluster, "elr", [b"upgraded"])
+    send(cluster, "upgraded", [b"upgraded"])
     # The older release is not let in any more, and says why.
     cluster.stop(4)
     cluster.older.add(4)
