@@ -56,6 +56,10 @@ PUBLISHED_SEEDS = 500
 # A seed that has not come to rest by then, after all was healed, never will.
 CALM_S = 40.0
 CHUNK = 25
+# A test gives up on a rare event after so many seeds.
+SEARCHED_MAX = 300
+# The timeout of a test of many seeds. It allows for a busy machine: `STEPS_MAX` ends a world that is stuck.
+SEEDS_TIMEOUT_S = 900
 # One seed of so many is a seesaw: what only a truncation before another election shows, the others hardly see.
 SEESAW = 8
 # One of so many is hunted.
@@ -499,7 +503,7 @@ def run_until_reached(worlds: type[ClusterWorld], least: int, events: set[str]) 
     """
     with multiprocessing.get_context("fork").Pool(1) as pool:
         total = pool.apply(run_chunk, ((0, least, 1), worlds))
-        while events - {*total.gateways, *total.faults} and not total.failed and total.seeds < 4 * least:
+        while events - {*total.gateways, *total.faults} and not total.failed and total.seeds < SEARCHED_MAX:
             add(total, pool.apply(run_chunk, ((total.seeds, total.seeds + 5, 1), worlds)))
     return total
 

@@ -6,8 +6,20 @@ import multiprocessing
 
 import pytest
 
-from tests.sim.cluster_world import MOVING, Report, chunks, drawn, run_chunk, run_seed, trace_of, worlds_with
+from tests.sim.cluster_world import (
+    MOVING,
+    SEEDS_TIMEOUT_S,
+    Report,
+    chunks,
+    drawn,
+    run_chunk,
+    run_seed,
+    trace_of,
+    worlds_with,
+)
 
+# Each class at least once. The last to come is that of processes that lack CPU.
+FEW_SEEDS = 53
 # Eight of each class. `make sim` runs thousands.
 SEEDS = 128
 # One class has all faults of voters, and a few of its seeds may draw one of these only once.
@@ -20,13 +32,16 @@ FAULTS = 73
 
 
 @pytest.mark.second_tier
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("further", [0, pytest.param(FURTHER_MAX, marks=pytest.mark.release)])
-def test_no_seed_breaks_an_invariant(further: int) -> None:
+@pytest.mark.timeout(SEEDS_TIMEOUT_S)
+@pytest.mark.parametrize(
+    ("seeds", "of_voters", "further"),
+    [(FEW_SEEDS, 0, 0), pytest.param(SEEDS, MORE_OF_VOTERS, FURTHER_MAX, marks=pytest.mark.release)],
+)
+def test_no_seed_breaks_an_invariant(seeds: int, of_voters: int, further: int) -> None:
     total = Report(0, 0)
-    usual = [*chunks(0, SEEDS), *chunks(SEEDS + 3, MORE_OF_VOTERS, MOVING)]
+    usual = [*chunks(0, seeds), *chunks(seeds + 3, of_voters, MOVING)]
     with multiprocessing.get_context("fork").Pool(2) as pool:
-        for done, part in enumerate(pool.imap(run_chunk, usual + chunks(SEEDS, further)), 1):
+        for done, part in enumerate(pool.imap(run_chunk, usual + chunks(seeds, further)), 1):
             assert part.failed == []
             total.acks += part.acks
             total.group_acks += part.group_acks
@@ -36,7 +51,7 @@ def test_no_seed_breaks_an_invariant(further: int) -> None:
             if done >= len(usual) and len(often) >= FAULTS and min(often.values()) > 2:
                 break
     # Seeds in which nothing happens prove nothing.
-    assert total.acks > 20 * SEEDS and total.elections > SEEDS and total.group_acks > SEEDS // 4
+    assert total.acks > 20 * seeds and total.elections > seeds and total.group_acks > seeds // 4
     if further:
         assert len(often) == FAULTS and min(often.values()) > 2, often
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.cluster_world import run_until_reached, tell
+from tests.sim.cluster_world import SEEDS_TIMEOUT_S, run_until_reached, tell
 from tests.sim.mirror_world import MirrorWorld
 
 SEEDS = 70
@@ -22,6 +22,7 @@ REACHED = {
 
 
 @pytest.mark.second_tier
+@pytest.mark.timeout(SEEDS_TIMEOUT_S)
 def test_no_seed_breaks_a_rule_of_mirrors() -> None:
     report = run_until_reached(MirrorWorld, SEEDS, REACHED | FAULTS)
     assert report.failed == []

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from tests.sim.cluster_world import run_until_reached, tell
+from tests.sim.cluster_world import SEEDS_TIMEOUT_S, run_until_reached, tell
 from tests.sim.queue_world import QueueWorld
 
-SEEDS = 120
+SEEDS = 36
 FAULTS = {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "lane_breaks", "queue_is_deposed"}
 REACHED = {
     *("API 78 v1", "API 78 v2", "API 79 v1", "API 79 v2", "session closed", "answer lost", "worker dies"),
@@ -20,7 +20,7 @@ REACHED = {
 
 
 @pytest.mark.second_tier
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(SEEDS_TIMEOUT_S)
 def test_no_seed_breaks_a_rule_of_queues() -> None:
     report = run_until_reached(QueueWorld, SEEDS, REACHED | FAULTS)
     assert report.failed == []

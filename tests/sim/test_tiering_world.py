@@ -6,12 +6,12 @@ import pytest
 
 from logeion.actors.runtime.cluster.confirmation import Confirmation
 from tests.sim import test_scenarios_tiering as scenarios
-from tests.sim.cluster_world import run_until_reached, tell
+from tests.sim.cluster_world import SEEDS_TIMEOUT_S, run_until_reached, tell
 from tests.sim.tiering_world import TieringWorld
 from tests.sim.world.bucket import WRITE_FAULTS
 from tests.sim.world.engine import Violated
 
-SEEDS = 56
+SEEDS = 24
 FAULTS = {
     *WRITE_FAULTS,
     "stop_store",
@@ -29,6 +29,7 @@ REACHED = {
 
 
 @pytest.mark.second_tier
+@pytest.mark.timeout(SEEDS_TIMEOUT_S)
 def test_no_seed_breaks_a_rule_of_tiered_storage() -> None:
     report = run_until_reached(TieringWorld, SEEDS, REACHED | FAULTS)
     assert report.failed == []

@@ -2,27 +2,27 @@
 
 from __future__ import annotations
 
-import multiprocessing
-
 import pytest
 
-from tests.sim.cluster_world import run_chunk, tell
+from tests.sim.cluster_world import SEEDS_TIMEOUT_S, run_until_reached, tell
 from tests.sim.stage import Stage
 from tests.sim.transaction_world import TransactionWorld
 
-SEEDS = 80
+# Each shape, with and without the offsets of groups.
+SEEDS = 40
+FAULTS = {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "marker_is_late"}
+REACHED = {"aborted", "refused", "fenced", "returned", "late request"}
 
 
 @pytest.mark.second_tier
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(SEEDS_TIMEOUT_S)
 def test_no_seed_breaks_a_rule_of_transactions() -> None:
-    with multiprocessing.get_context("fork").Pool(1) as pool:
-        report = pool.apply(run_chunk, ((0, SEEDS, 1), TransactionWorld))
+    report = run_until_reached(TransactionWorld, SEEDS, REACHED | FAULTS)
     assert report.failed == []
     # Seeds in which nothing happens prove nothing.
     assert report.gateways["committed"] > SEEDS
-    assert {"aborted", "refused", "fenced", "returned", "late request"} <= set(report.gateways)
-    assert {"actor_dies", "worker_dies", "host_dies", "host_is_replaced", "marker_is_late"} <= set(report.faults)
+    assert REACHED - set(report.gateways) == set()
+    assert FAULTS - set(report.faults) == set()
 
 
 @pytest.mark.parametrize("seed", [0, 1, 2, 3, 20])
