@@ -140,9 +140,13 @@ def _of_another_site(headers: Mapping[str, str]) -> bool:
 
 
 def _may_be_rebound_page(headers: Mapping[str, str]) -> bool:
-    """Whether a browser asks by plain HTTP. No page can remove the first header or add the second. Monitors send
-    neither header, or both."""
-    return "accept-language" in headers and "sec-fetch-mode" not in headers
+    """Whether a browser asks by plain HTTP.
+
+    No page can remove ``Accept-Language`` or add ``Sec-Fetch-Mode``. Monitors send neither header, or both. Chromium's
+    headless shell sends no language, but its pages cannot change the user agent.
+    """
+    is_browser = "accept-language" in headers or "HeadlessChrome/" in headers.get("user-agent", "")
+    return is_browser and "sec-fetch-mode" not in headers
 
 
 def _same(given: str, token: str) -> bool:

@@ -31,6 +31,8 @@ GUARD = Guard(token="admin", read_token="reader", open_records=True, hosts=froze
         ({}, {"host": "Kafka1:9644"}, "monitor read"),
         ({}, {"host": "127.0.0.1.rebound.test:9644"}, "monitor"),
         ({}, {"host": "rebound.test", "accept-language": ""}, ""),
+        ({}, {"host": "rebound.test", "user-agent": "Mozilla/5.0 HeadlessChrome/156.0"}, ""),
+        ({}, {"host": "monitored.test", "user-agent": "Mozilla/5.0 PowerShell/7.4"}, "monitor"),
         ({}, {"host": "monitored.test", "accept-language": "*", "sec-fetch-mode": "cors"}, "monitor"),
         ({}, {"sec-fetch-site": "cross-site"}, "monitor read"),
         ({}, {"x-forwarded-for": "127.0.0.2"}, "monitor read"),
