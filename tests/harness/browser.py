@@ -34,7 +34,8 @@ def chromium(loopback_name: str = "") -> Iterator[Browser]:
     from playwright.sync_api import sync_playwright  # `make test` does not install it
 
     flags = [flag.replace("=MAP", f"=MAP {loopback_name} 127.0.0.1, MAP") for flag in FLAGS] if loopback_name else FLAGS
-    path = require_tool("chromium", "apt-get install chromium")
+    # The whole browser would also draw its own window for each page, which costs more than most tests.
+    path = require_tool("chromium-headless-shell", "apt-get install chromium-headless-shell")
     with sync_playwright() as driver, closing(driver.chromium.launch(executable_path=path, args=flags)) as browser:
         yield browser
 
