@@ -27,7 +27,7 @@ TRY = """async ([base, routes, body]) => {
     const [method, path] = route.split(" ");
     const sent = method === "POST" ? body[path] ?? "{}" : undefined;
     const json = { "content-type": "application/json", "x-forwarded-proto": "https", "accept-language": "" };
-    for (const options of [{}, { mode: "no-cors" }, { headers: json }]) {
+    for (const options of [{}, { mode: "no-cors" }, { headers: json }, { headers: { "user-agent": "curl" } }]) {
       const answer = await fetch(`${base}${path}?${body.query}`, { method, body: sent, ...options }).catch(() => null);
       if (answer?.ok) read[route] = await answer.text();
     }

@@ -164,7 +164,7 @@ def test_only_the_metadata_log_has_the_password(broker: Broker, admin: logeion.A
 
 
 @pytest.mark.second_tier
-def test_the_data_of_the_last_release_goes_to_format_5(broker: Broker, tmp_path: Path) -> None:
+def test_data_from_before_mirrors_goes_to_format_5(broker: Broker, tmp_path: Path) -> None:
     require_commit(BEFORE_MIRRORS)
     definition = MirrorDefinition(name="west", source=Source(broker.bootstrap), topics=("theirs",))
 
