@@ -139,7 +139,7 @@ test-compiled: compile ## unit tests, clusters, foreign clients and faults, with
 long-tests: tools compile ## the tests that CI leaves out: long runs and whole matrices
 	$(PY) -m tests.manual.downloads trino
 	$(PY) -m tests.harness.peers fetch mysql
-	LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.[test-drivers]'
+	LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.[dev,test-drivers]'
 	$(PYTEST) -m release --ignore tests/soak/test_upgrade.py $(TESTS)
 
 .PHONY: types
