@@ -79,7 +79,7 @@ LOWEST_RATE = {1: 1000, 3: 250}
 # Kafka is warm for a load once its JIT compiler takes less than this share, as the median of three rounds in a row.
 WARM_JIT_PERCENT = 5.0
 # By the number of nodes: the time limit of those rounds, for each load and each Kafka.
-WARM_ROUNDS_S = {1: 60.0, 3: 90.0}
+WARM_ROUNDS_S = {1: 60.0, 3: 240.0}
 WARMING = load_named("2000")
 COMPARED = ("p50 ms", "p99 ms", "records/s", "CPU µs a record")
 FIGURES = (*COMPARED, "MiB", "JIT %", "clients' cores", "others' cores")
