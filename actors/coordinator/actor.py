@@ -137,6 +137,7 @@ class CoordinatorShell(StateLogShell):
             for record, is_pending in unpack(read.records):
                 (pending if is_pending else settled).append(record)
             at, gone = read.next, read.gone
+            machine.keep_until = self.loop.time() + read.keep_s
 
         def restore() -> GroupStore:
             machine.restore(assemble(settled), assemble(pending))

@@ -7,6 +7,7 @@ group (docs/design/groups.md#the-group-index).
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 
@@ -21,7 +22,7 @@ from ..messages import FetchOffsets, GroupEntry, GroupPositions, OffsetsFetched,
 from ..settings.sections import GroupsSection
 from ..storage.tail import BATCH_BYTES_MAX
 from .kafka_schemas import usual_commit
-from .machine import GroupMachine
+from .machine import OFFSETS_CHECK_MS, GroupMachine
 from .pending import Pending
 from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue, ShareValue
 from .step import Now
@@ -32,7 +33,7 @@ PAGE_RECORDS = 2_000
 
 
 class GroupIndex:
-    """The groups of one partition. ``take`` gets its batches in order; the other methods only read."""
+    """The groups of one partition. ``take`` gets its batches in order; requests only read."""
 
     def __init__(self, settings: GroupsSection) -> None:
         self.settings = settings
@@ -40,11 +41,20 @@ class GroupIndex:
         self.groups: dict[str, dict[bytes, Stored]] = SortedDict()
         self.kafka_format: bool = False
         """Whether the cluster writes Kafka's format. Then a group with msgpack records needs upkeep."""
+        self.keep_until: float = -math.inf
+        """No position of any group expires before this monotonic time."""
         # The groups that have, or once had, a record about the whole group.
         self._heads: set[str] = set()
         self._pending = Pending()
         # The decoded positions of the groups that have not changed since the last listing.
         self._listed: dict[str, GroupPositions] = {}
+
+    def loaded(self, mono: float) -> None:
+        """Delay all expiry by one check interval, as Kafka does, or by the retention if that is shorter.
+
+        The cluster may have been down for longer than the retention. Its consumers then need time to return.
+        """
+        self.keep_until = mono + min(OFFSETS_CHECK_MS, self.settings.offsets_retention_ms) / 1000
 
     def take(self, batch: memoryview, header: BatchHeader) -> list[str]:
         """Take over one batch. Returns a message for each record that was skipped.
@@ -120,6 +130,7 @@ class GroupIndex:
 
     def _machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
         machine = GroupMachine(group, self.settings)
+        machine.keep_until = self.keep_until
         machine.restore(assemble(settled), assemble(pending))
         return machine
 

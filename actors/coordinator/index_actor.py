@@ -88,6 +88,7 @@ class IndexShell(CompanionShell):
         )
         began = self.loop.time()
         await self._tail.catch_up()
+        self.index.loaded(self.loop.time())
         log.info("%d groups indexed in %.2f s", len(self.index.groups), self.loop.time() - began)
         self._topics.start()
         self.spawn(self._tail.follow())
@@ -154,7 +155,8 @@ class IndexShell(CompanionShell):
         gone: list[str] = []
         if not more and self._topics.known.is_set():
             gone = yield from about(partial(self.index.gone, message.group, self._existing))
-        return m.GroupRead(records=pack(records[message.at : at]), next=at if more else -1, gone=gone)
+        keep_s = max(0.0, self.index.keep_until - self.loop.time())
+        return m.GroupRead(records=pack(records[message.at : at]), next=at if more else -1, gone=gone, keep_s=keep_s)
 
     # Upkeep
 

@@ -76,6 +76,8 @@ class GroupMachine:
         """How many partitions the cluster has."""
         self.migrates: bool = False
         """Whether a group with members may change its protocol: all nodes that may coordinate it must support that."""
+        self.keep_until: float = -math.inf
+        """No position expires before this monotonic time. ``GroupIndex.loaded`` says why."""
         self._check_at = math.inf
         self._patterns = Patterns()
 
@@ -194,7 +196,9 @@ class GroupMachine:
             idle_since = group.empty_since_ms
         else:
             subscribed = group.subscribed()
-        step.records += self.offsets.drop(self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed))
+        if now.mono >= self.keep_until:
+            expired = self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed)
+            step.records += self.offsets.drop(expired)
         if group is not None and self.idle and not self.offsets:
             self._write_tombstones(step)
         return step

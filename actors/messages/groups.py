@@ -369,12 +369,13 @@ class GroupRead(Message, frozen=True, kw_only=True):
     """Group index to Coordinator: the newest record of each of the group's keys (``coordinator.stored.pack``).
 
     ``next`` is the ``at`` of the next request, -1 if there are no more records. ``gone`` are the ids of deleted topics
-    for which the group still has committed offsets.
+    for which the group still has committed offsets. No offset may expire in the next ``keep_s`` seconds.
     """
 
     records: bytes
     next: int = -1
     gone: list[str] = []
+    keep_s: float = 0.0
 
 
 class UseKafkaFormat(Message, frozen=True, kw_only=True):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.coordinator import index, index_actor
 from tests.sim.clients.groups import Site
 from tests.sim.clients.members import ClassicMember, ConsumerMember, MemberBase
 from tests.sim.cluster_world import GROUPS, ClusterWorld, trace_of, worlds_with
@@ -208,3 +209,37 @@ def test_a_new_leader_tells_no_position_before_its_watermark_has_reached_the_las
         stage.pause(0.5)
     assert scene.judge.fetches == fetches
     stage.calm()
+
+
+@pytest.mark.parametrize("has_coordinator", [False, True])
+def test_after_a_long_stop_old_offsets_stay_until_consumers_could_return(has_coordinator, monkeypatch) -> None:
+    for module in (index, index_actor):
+        monkeypatch.setattr(module, "OFFSETS_CHECK_MS", 12_000)
+    scene = Scene()
+    stage = scene.stage
+
+    def ask(request):
+        answers = []
+        scene.site.connection("admin").ask(request, answers.append, 5.0)
+        scene.wait(lambda: answers)
+        return answers[0]
+
+    def offsets():
+        return ask(m.FetchOffsets(group="group-0", partitions=None)).offsets
+
+    scene.member.crash()
+    scene.wait(lambda: scene.judge.group("group-0").is_empty and not scene.coordinator())
+    committed = offsets()
+    assert committed
+    for host in [stage.down(node) for node in stage.hosts]:
+        host.wall_shift += 8 * 24 * 3_600_000
+        host.start()
+    scene.wait(lambda: stage.said("index/__consumer_offsets-0 serves") > 1)
+    if has_coordinator:
+        ask(m.LeaveGroup(group="group-0", members=[m.LeavingMember(member_id="unknown")]))
+        assert scene.coordinator()
+    stage.pause(6.0)
+    assert not scene.coordinator()
+    assert offsets() == committed
+    stage.pause(12.0)
+    assert offsets() == []

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from logeion.actors.coordinator.index import PAGE_RECORDS, GroupIndex
 from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
@@ -72,6 +74,15 @@ def test_upkeep_is_due_for_what_is_past_retention_or_of_a_deleted_topic_or_has_m
     assert [group for group in index.groups if index.due(group, {TOPIC_ID}, NOW)] == ["g", "orphan", "stale"]
     assert index.gone("orphan", {TOPIC_ID}) == ["f" * 32]
     assert index.gone("fresh", {TOPIC_ID}) == []
+
+
+@pytest.mark.parametrize(("settings", "delay_s"), [({}, 600), ({"offsets_retention_ms": 3_000}, 3)])
+def test_a_new_index_delays_expiry_but_no_other_upkeep(settings, delay_s) -> None:
+    index = indexed([position("stale", 1, commit_time_ms=0), position("orphan", 1, topic_id="f" * 32)])
+    index.settings = GroupsSection(**settings)
+    index.loaded(50.0)
+    for mono, due in ((49.9 + delay_s, ["orphan"]), (50.0 + delay_s, ["orphan", "stale"])):
+        assert [group for group in index.groups if index.due(group, {TOPIC_ID}, Now(mono, NOW.wall_ms))] == due
 
 
 def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() -> None:
