@@ -43,6 +43,8 @@ T = TypeVar("T")
 PLACING_S = 1.0
 # How often a member at the end of its partitions asks whether the group will give it more.
 SETTLING_S = 0.25
+# How long ``committed`` waits for a transaction that holds a partition's first offset.
+FIRST_COMMIT_S = 5.0
 
 
 class Batch(list[Record[K, V]]):
@@ -544,7 +546,15 @@ class Subscriber(Generic[K, V]):
 
     async def committed(self) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty without a group."""
-        return await GroupOffsets(self._cluster).offsets(self._group, stable=True) if self._group is not None else {}
+        if self._group is None:
+            return {}
+        ask = GroupOffsets(self._cluster).committed
+        found = await ask(self._group, stable=True)
+        # Kafka confirms a transaction before its offsets are visible. A first offset is awaited only if asked by name.
+        if missing := [tp for tp in self.assignment if tp not in found]:
+            with contextlib.suppress(LogeionError):  # the first answer then stands
+                found |= await ask(self._group, missing, stable=True, deadline_s=FIRST_COMMIT_S)
+        return {tp: found[tp].offset for tp in sorted(found)}
 
     @checks_arguments
     async def seek(self, tp: TopicPartition, offset: int) -> None:

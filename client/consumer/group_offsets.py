@@ -45,9 +45,9 @@ class GroupOffsets:
         self._cluster = cluster
         self.coordinators: dict[str, int] = {}
 
-    async def offsets(self, group: str, *, stable: bool = False) -> dict[TopicPartition, int]:
+    async def offsets(self, group: str) -> dict[TopicPartition, int]:
         """The group's committed offsets by partition; empty for a group that does not exist."""
-        return {tp: offset.offset for tp, offset in (await self.committed(group, stable=stable)).items()}
+        return {tp: offset.offset for tp, offset in (await self.committed(group)).items()}
 
     async def committed(
         self,

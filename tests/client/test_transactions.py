@@ -13,6 +13,7 @@ import pytest
 
 import logeion
 from logeion import TopicPartition, TransactionFailedError, TransactionFatalError, TransactionStateError, errors
+from logeion.client.aio import subscriber
 from logeion.client.producer.transaction_state import TransactionState
 from tests.client.transactions import committed, member
 from tests.harness.polling import until
@@ -170,6 +171,29 @@ def test_a_transaction_fails_if_its_consumer_lost_the_partition_and_got_it_back(
         assert next(records).offset == 0, "the same record a second time"
     assert next(records).offset == 0
     assert committed(kafka_bootstrap, name) == []
+
+
+def test_committed_waits_for_the_first_offset_of_a_transaction(
+    kafka_bootstrap: str, name: str, source: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def work() -> None:
+        async with (
+            logeion.aio.connect(kafka_bootstrap) as client,
+            client.producer(transactional_id=name) as producer,
+            member(client, source, name) as consumer,
+        ):
+            await consumer.batch(1)
+            async with producer.transaction():
+                await producer.send_offsets_to_transaction({TopicPartition(source, 0): 1}, name)
+                monkeypatch.setattr(subscriber, "FIRST_COMMIT_S", 0.1)
+                assert await consumer.committed() == {}, "a transaction that stays open is no error"
+                monkeypatch.setattr(subscriber, "FIRST_COMMIT_S", 30.0)
+                asking = asyncio.create_task(consumer.committed())
+                await asyncio.wait([asking], timeout=0.3)
+                assert not asking.done()
+            assert await asking == {(source, 0): 1}
+
+    asyncio.run(work())
 
 
 @pytest.mark.second_tier
