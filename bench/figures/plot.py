@@ -47,10 +47,12 @@ def stamp(found: Results) -> str:
 
 
 def bars(axes: Axes, panel: Panel) -> None:
+    # The medians form a column. Beside a dot, a number would seem to be that dot's value.
+    column = 1.05 * max((value for _, values in panel.values() for value in values), default=0)
     for place, (title, (cell, values)) in enumerate(panel.items()):
         axes.barh(place, statistics.median(values or [0]), 0.62, color=THEIRS if title.startswith("Kafka") else OURS)
         axes.plot(values, [place] * len(values), ".", color=INK, markersize=3)
-        axes.annotate(cell, (max(values, default=0), place), (5, 0), textcoords="offset points", va="center")
+        axes.annotate(cell, (column, place), (5, 0), textcoords="offset points", va="center")
     axes.set_yticks(range(len(panel)), list(panel))
     axes.set(xticks=[], ylim=(len(SYSTEMS) - 0.5, -0.5))
     axes.margins(x=0.2)
@@ -72,5 +74,6 @@ def draw(found: Results, path: Path) -> None:
             axes = sheet.add_subplot(rows, 2, place)
             axes.set_title(title, x=-0.55, loc="left", size=9, weight="bold")
             bars(axes, panel)
-        sheet.supxlabel(f"A bar is the median, a dot is one round. make bench at commit {commits}.", size=8)
+        legend = "A bar and its number are the median, a dot is one round."
+        sheet.supxlabel(f"{legend} make bench at commit {commits}, compiled build.", size=8)
         sheet.savefig(path, metadata={"Date": None, "Creator": None, "Description": stamp(found)})

@@ -31,6 +31,7 @@ PLACES += [
     "queues",
     "queue?name=mail",
     "transactions",
+    "jobs",
     "mirrors",
     "mirror?name=legacy",
     "actors",

@@ -8,7 +8,7 @@ FIRST_STEPS = """
 up  # a broker, in a terminal of its own
 produce orders  # each line that you type is a record
 consume orders  # read the records
-shell  # all commands, with completion
+shell  # a prompt, with completion
 """
 
 EXAMPLES = r"""
