@@ -217,8 +217,10 @@ class Member(Reader):
         self._uncommitted: set[int] = set()
         self._owned: set[int] = set()
         leaves = time.monotonic() + self._stay_s
+        # librdkafka does not repeat a heartbeat that meets a moving coordinator, so a session needs several.
+        session = {"session.timeout.ms": OPTIONS.session_ms, "heartbeat.interval.ms": OPTIONS.session_ms // 6}
         # A read is a group's only if the group is named with it.
-        consumer = Consumer(self.settings() | {"session.timeout.ms": OPTIONS.session_ms})
+        consumer = Consumer(self.settings() | session)
         self.write("subscribe", "ok", time.monotonic(), [key(number) for number in range(OPTIONS.partitions)])
         consumer.subscribe([OPTIONS.topic], on_assign=self._assigned, on_revoke=self._revoked, on_lost=self._lost)
         due = 0.0
