@@ -186,7 +186,7 @@ def test_committed_waits_for_the_first_offset_of_a_transaction(
             async with producer.transaction():
                 await producer.send_offsets_to_transaction({TopicPartition(source, 0): 1}, name)
                 monkeypatch.setattr(subscriber, "FIRST_COMMIT_S", 0.1)
-                assert await asyncio.wait_for(consumer.committed(), 10) == {}, "a transaction that stays open is no error"
+                assert await asyncio.wait_for(consumer.committed(), 10) == {}, "an open transaction is no error"
                 monkeypatch.setattr(subscriber, "FIRST_COMMIT_S", 30.0)
                 asking = asyncio.create_task(consumer.committed())
                 await asyncio.wait([asking], timeout=0.3)
