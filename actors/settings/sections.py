@@ -201,7 +201,7 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     """The most members of a classic group."""
     offset_metadata_max_bytes: Annotated[int, Meta(ge=0, le=INT_MAX)] = 4_096
     """The size limit of the metadata text of a committed offset."""
-    offsets_retention_ms: Annotated[int, Meta(ge=1)] = 7 * 24 * 3600 * 1000
+    offsets_retention_ms: Annotated[int, Meta(ge=1)] = 400 * 24 * 3600 * 1000
     """How long committed offsets are kept in a group without members, or for a topic that no member subscribes to."""
     consumer_session_timeout_ms: Milliseconds = 45_000
     """The default session timeout of groups with the consumer protocol (KIP-848)."""

@@ -185,7 +185,7 @@ def _kafkas(cluster: ClusterView, local: tuple[str, int]) -> list[Row]:
             "offsets.retention.minutes",
             "int",
             groups.offsets_retention_ms // 60_000,
-            10_080,
+            576_000,
             "how long the offsets of a group without members are kept",
         ),
         (

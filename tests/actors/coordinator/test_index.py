@@ -16,7 +16,7 @@ from logeion.actors.settings.sections import GroupsSection
 from logeion.log.steps import finish
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 
-NOW = Now(0.0, 10_000_000_000)
+NOW = Now(0.0, 1_800_000_000_000)
 
 
 def indexed(*logs: list[GroupRecord]) -> GroupIndex:
@@ -63,12 +63,12 @@ def test_a_group_without_records_is_gone_from_the_index() -> None:
 
 
 def test_upkeep_is_due_for_what_is_past_retention_or_of_a_deleted_topic_or_has_members() -> None:
-    week = GroupsSection().offsets_retention_ms
+    retention = GroupsSection().offsets_retention_ms
     members = Driver()
     members.stable("a")
     index = indexed(
         members.log,
-        [position("fresh", 1), position("stale", 1, commit_time_ms=NOW.wall_ms - week - 1)],
+        [position("fresh", 1), position("stale", 1, commit_time_ms=NOW.wall_ms - retention - 1)],
         [position("orphan", 1, topic_id="f" * 32)],
     )
     assert [group for group in index.groups if index.due(group, {TOPIC_ID}, NOW)] == ["g", "orphan", "stale"]
