@@ -5,6 +5,8 @@ from __future__ import annotations
 import itertools
 from pathlib import Path
 
+import pytest
+
 from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig
 from logeion.log.log import Log
@@ -12,6 +14,7 @@ from logeion.wire.batch import read_header
 from logeion.wire.records import Record, build_batch
 from tests.harness.disk import Crash
 from tests.log.disk import HOST_CRASHES, MemoryDisk
+from tests.log.world import NOW, append, open_log
 
 DIRECTORY = Path("/data/t-0")
 BATCH = build_batch([Record(0, 1, b"key", b"value")])
@@ -40,3 +43,37 @@ def test_records_that_come_back_have_their_leader_epoch() -> None:
             found = Log.open(DIRECTORY, CONFIG, files=after, now_ms=1, replicated=True)
             assert found.epochs.epoch_at(found.start_offset) == 5, (step, crash)
             assert verify(DIRECTORY, after).problems == [], (step, crash)
+
+
+@pytest.mark.parametrize("has_snapshots", [True, False])
+@pytest.mark.parametrize("cause", ["age", "DeleteRecords"])
+def test_a_retry_of_a_removed_batch_is_not_stored_again(cause: str, has_snapshots: bool) -> None:
+    for step in itertools.count():
+        log = open_log(disk := MemoryDisk(), retention_ms=10)
+        log.become_leader(1)
+        for producer in range(3):
+            log.roll()
+            append(log, b"once", producer=(producer, 0, 0))
+        log.advance_high_watermark(log.sync())
+        if not has_snapshots:
+            log.roll()
+            log.snapshots.drop_above(-1)
+        disk.crash_at, done = disk.steps + step, True
+        try:
+            if cause == "age":
+                log.apply_retention(NOW + 100)
+            else:
+                log.delete_before(3)
+                log.retention.free_now()
+        except Crash:
+            done = False
+        for crash in HOST_CRASHES:
+            after = disk.fork()
+            after.crash_host(*crash)
+            found = open_log(after)
+            for producer in range(3):
+                append(found, b"once", producer=(producer, 0, 0))
+            assert found.end_offset == 3, (step, crash)
+        if done:
+            assert log.size == 0
+            return

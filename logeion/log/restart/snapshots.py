@@ -75,6 +75,14 @@ class Snapshots:
         self._store.replace(names.stem(offset) + names.SNAPSHOT, data, durable=False)
         self._add(offset, bases)
 
+    def sync(self, offset: int) -> None:
+        """Sync the snapshot at this offset and its name, if there is one. Raises ``StorageError``."""
+        if offset in self.offsets:
+            name = names.stem(offset) + names.SNAPSHOT
+            with self._store.reading(name) as fd:
+                self._store.sync(fd, name)
+            self._store.sync_names()
+
     def begin(self, offset: int, pieces: Iterator[tuple[int, bytes]]) -> None:
         """Leave a snapshot to ``write_piece``. If too many wait, it takes the place of the newest."""
         del self.pending[PENDING_MAX - 1 :]

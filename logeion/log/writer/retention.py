@@ -199,21 +199,28 @@ class Retention:
         return len(by_base) > 1 and by_base.peekitem(1)[0] <= self._segments.local_start
 
     def _remove_below_start(self) -> None:
-        for _ in range(REMOVALS_MAX):
-            if not self.first_is_deleted():
-                return
-            snapshots, following = self._snapshots, self._segments.by_base.peekitem(1)[0]
-            if snapshots.pending and snapshots.newest_up_to(self._segments.end) < following:
-                return  # until the snapshot is written, a start needs this segment for the producers' state
-            if following not in snapshots.offsets:
-                with contextlib.suppress(StorageError):  # a segment that cannot be read must go too
-                    self._restore_snapshot(following)
-            self._segments.drop_first()
-            snapshots.drop_through(following - 1)
-        self.unfinished = True
+        segments, snapshots = self._segments, self._snapshots
+        limit = segments.local_start
+        if snapshots.pending:
+            # Until that snapshot is written, a start needs the later segments for the producers' state.
+            limit = min(limit, snapshots.newest_up_to(segments.end))
+        number = min(segments.by_base.bisect_right(limit) - 1, REMOVALS_MAX)
+        if number <= 0:
+            return
+        first_kept: int = segments.by_base.peekitem(number)[0]
+        try:
+            if first_kept not in snapshots.offsets:
+                self._restore_snapshot(first_kept)
+            snapshots.sync(first_kept)
+        except StorageError as error:
+            segments.store.warn(str(error))  # a segment must go even if it cannot be read, or the disk takes no write
+        for _ in range(number):
+            segments.drop_first()
+        snapshots.drop_through(first_kept - 1)
+        self.unfinished |= number == REMOVALS_MAX
 
     def _restore_snapshot(self, base: int) -> None:
-        """Write a snapshot that was given up, while the segment before it is still there."""
+        """Write a snapshot that was given up, while the segments before it are still there."""
         segments = self._segments
         data = snapshot_at(segments.store, base, segments.active.modified_ms())
         self._snapshots.give_up(base, base)
