@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 import re
@@ -14,6 +15,7 @@ from ..errors import ConnectError
 from ..net.cluster import Cluster
 from .admin import Admin, ConfigValue
 from .controller import Controller
+from .operations import Operations
 from .queues import DEAD_LETTER_TOPIC
 
 log: logging.Logger = logging.getLogger("logeion.client")
@@ -26,6 +28,9 @@ SAFE = {
 }
 # A letter is larger than its job, and is not compressed. A broker writes no letter above this size.
 LETTER_BYTES = 16 * 2**20
+LETTERS_KEPT_MS = 90 * 24 * 3600 * 1000
+# How long the brokers may take to tell their retention of offsets.
+ASK_S = 10.0
 
 
 def letters_topic(group: str) -> str:
@@ -87,11 +92,28 @@ class QueueSetup:
                 if unknown := set(keys) - set(_own(await self._admin.queue_configs(self._group, node=node))):
                     raise errors.RequestTimedOutError(f"broker {node} has not heard of {min(unknown)} yet")
 
+    async def _find_offsets_retention_ms(self) -> int | None:
+        """The shortest time for which a broker keeps offsets. None unless every registered broker tells it."""
+        minutes = []
+        try:
+            async with asyncio.timeout(ASK_S):
+                for broker in (await Operations(self._cluster).describe()).nodes:
+                    if broker.fenced:
+                        return None
+                    found = await self._admin.broker_configs(broker.node, ["offsets.retention.minutes"])
+                    minutes.append(int(found[0].value or 0) if found else 0)
+        except (errors.LogeionError, TimeoutError):
+            return None
+        return min(minutes, default=0) * 60_000 or None
+
     async def _prepare_topic(self, name: str) -> None:
         try:
             await self._admin.topic(name)
         except errors.UnknownTopicOrPartitionError:
             configs = {TAKES_LETTERS: "true", "cleanup.policy": "delete", "max.message.bytes": str(LETTER_BYTES)}
+            # A redrive's position is a group's offset. A letter that outlives it would be sent again.
+            if offsets_kept_ms := await self._find_offsets_retention_ms():
+                configs["retention.ms"] = str(min(LETTERS_KEPT_MS, offsets_kept_ms))
             with contextlib.suppress(errors.TopicAlreadyExistsError):
                 await self._admin.create_topic(name, configs=configs)
                 return

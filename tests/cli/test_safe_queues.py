@@ -15,6 +15,7 @@ import pytest
 
 import logeion
 import logeion.aio
+from logeion.client.admin.admin import Admin
 from logeion.client.admin.queue_setup import RETRY_DELAY, TAKES_LETTERS, letters_topic
 from tests.cli.test_usage import run
 from tests.client.brokers import some_broker
@@ -214,3 +215,23 @@ with logeion.connect() as client:
         until(lambda: runner.log.read_text().count("write to ada") == 10, PATIENCE_S, runner.tail)
         assert runner.instance(0).restarts == 0
     assert {letter.value for letter in records(client, f"dlq.{name}", 3)} == set(bad)
+
+
+@pytest.mark.parametrize(
+    ("minutes", "days"),
+    [("576000", 90), ("14400", 10), (None, 7), (logeion.errors.ClusterAuthorizationFailedError(), 7)],
+)
+def test_dead_letters_stay_for_90_days_but_no_longer_than_offsets(client, monkeypatch, minutes, days):
+    ask = Admin.broker_configs
+
+    async def answer(*arguments):
+        if isinstance(minutes, Exception):
+            raise minutes
+        return [msgspec.structs.replace(setting, value=minutes) for setting in await ask(*arguments)]
+
+    monkeypatch.setattr(Admin, "broker_configs", answer)
+    name = jobs(client, [b"a"])
+    with client.queue(name, group=name, safe=True) as queue:
+        next_job(queue)
+    settings = {setting.name: setting.value for setting in client.admin.topic_configs(f"dlq.{name}")}
+    assert settings["retention.ms"] == str(days * 86_400_000)
