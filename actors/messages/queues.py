@@ -34,12 +34,14 @@ class StoredRange(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Progress(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """How far a group has come in a partition. Each record below ``end`` is finished, unless ``ranges`` has it.
 
-    ``dead`` counts the records that were rejected or exhausted.
+    ``dead`` counts the records that were rejected or exhausted. ``deleted`` counts the unfinished offsets that the
+    log's start has passed.
     """
 
     end: int
     ranges: list[StoredRange] = []
     dead: int = 0
+    deleted: int = 0
 
 
 # Gateway and Node
@@ -154,7 +156,8 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     ``waiting`` and ``locked`` are -1 if the Queue has not counted its locks in time.
 
     The lag is the sum of ``waiting``, ``locked``, ``delayed`` and ``archiving``. The last are the records whose dead
-    letters are not written yet. ``dead`` counts all records that were ever rejected or exhausted.
+    letters are not written yet. ``dead`` counts all records that were ever rejected or exhausted. ``deleted``
+    counts the offsets that were deleted undone, and is -1 from a node of 0.3.0.
     """
 
     group: str
@@ -168,6 +171,7 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     delayed: int
     archiving: int
     dead: int
+    deleted: int = -1
     progress: Progress | None = None
 
 
@@ -196,6 +200,15 @@ class DeleteQueues(Message, frozen=True, kw_only=True):
 
 
 # Queue and Node
+
+
+class JobsDeleted(Message, frozen=True, kw_only=True):
+    """Queue to Node: the log's start has passed this number of unfinished offsets. No answer."""
+
+    group: str
+    topic: str
+    partition: int
+    offsets: int
 
 
 class FindLeader(Message, frozen=True, kw_only=True):
@@ -286,6 +299,7 @@ AnyQueueMessage = (
     | QueuesDescribed
     | ResetQueues
     | DeleteQueues
+    | JobsDeleted
     | FindLeader
     | LeaderFound
     | OpenProgress

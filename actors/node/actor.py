@@ -429,6 +429,10 @@ class NodeShell(Shell):
         workers = await self.monitor.offsets.syncs()
         return m.SyncsDescribed(usual_s=max((worker.usual_s for worker in workers.values()), default=0.0))
 
+    @handles(m.JobsDeleted)
+    def _on_jobs_deleted(self, lane: Lane, request: int, message: m.JobsDeleted) -> None:
+        self.monitor.chronicle.on_jobs_deleted(message)
+
     @handles(m.LimitReached)
     def _limit_reached(self, lane: Lane, request: int, message: m.LimitReached) -> None:
         self._note_limit(message)

@@ -257,7 +257,11 @@ class QueueShell(CompanionShell):
         if machine is not None and not self._looked:
             self._looked = True
             self._batches.refresh(read_committed=machine.settings.read_committed)
-            machine.trim(self._batches.state.log_start)
+            if deleted := machine.trim(self._batches.state.log_start):
+                spec = self.spec
+                self.tell_node(
+                    m.JobsDeleted(group=spec.group, topic=spec.topic, partition=spec.partition, offsets=deleted)
+                )
         return machine
 
     def _has_records(self, machine: QueueMachine) -> bool:

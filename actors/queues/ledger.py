@@ -25,7 +25,7 @@ RESET_RECORDS_MAX = 200_000
 def cut(progress: m.Progress, end: int) -> m.Progress:
     """The progress without the offsets from ``end`` on."""
     ranges = [replace(stored, last=min(stored.last, end - 1)) for stored in progress.ranges if stored.first < end]
-    return m.Progress(end, ranges, progress.dead)
+    return replace(progress, end=end, ranges=ranges)
 
 
 class Account:
@@ -35,6 +35,7 @@ class Account:
         self.head: Snapshot = Snapshot(-1)
         self.end: int = -1
         self.dead: int = 0
+        self.deleted: int = 0
         self.open: Runs = Runs()
         self.writer: Hashable = None
         self.incarnation: int = 0
@@ -50,7 +51,7 @@ class Account:
         """Apply changes. Locks are not stored, so the records between the two ends are available."""
         if changes.end > self.end:
             self.open.add(Run(self.end, changes.end - 1))
-        self.end, self.dead = changes.end, changes.dead
+        self.end, self.dead, self.deleted = changes.end, changes.dead, changes.deleted
         for stored in changes.ranges:
             self.open.take(stored.first, stored.last)
             if stored.state != m.FINISHED:
@@ -59,7 +60,8 @@ class Account:
     @property
     def progress(self) -> m.Progress | None:
         """The whole progress, if the group has begun."""
-        return m.Progress(self.end, [run.stored() for run in self.open.all], self.dead) if self.end >= 0 else None
+        ranges = [run.stored() for run in self.open.all]
+        return m.Progress(self.end, ranges, self.dead, self.deleted) if self.end >= 0 else None
 
     def snapshot(self) -> Snapshot:
         """The record that replaces all earlier ones."""
@@ -78,6 +80,10 @@ class Account:
         delayed = sum(run.size for run in available if run.due_ms > now_ms)
         end = max(self.end, log_start)
         waiting = max(0, sum(run.size for run in available) + max(0, log_end - end) - delayed - locked)
+        # Without workers no Queue runs, so none has counted these yet. A locked record may still be finished.
+        passed = (
+            end - self.end + sum(run.size for run in self.open.within(0, log_start - 1) if run.state == m.AVAILABLE)
+        )
         return m.QueueEntry(
             group=key.group,
             topic_id=key.topic_id,
@@ -90,6 +96,7 @@ class Account:
             delayed=delayed,
             archiving=archiving,
             dead=self.dead,
+            deleted=self.deleted + (0 if locks is None else max(0, passed - locks)),
         )
 
 

@@ -51,6 +51,7 @@ class QueueMachine:
         self.settings: QueueSettings = settings
         self.end: int = progress.end
         self.dead: int = progress.dead
+        self.deleted: int = progress.deleted
         self.ready: Runs = Runs()
         self.delayed: Runs = Runs()
         self.locked: Runs = Runs()
@@ -116,7 +117,7 @@ class QueueMachine:
             ranges = [run.stored() for runs in (self.ready, self.delayed, self.archiving) for run in runs.all]
             ranges += (StoredRange(run.first, run.last, AVAILABLE, run.count - 1) for run in self.locked.all)
             ranges.sort(key=lambda stored: stored.first)
-        return Progress(self.end, ranges, self.dead)
+        return Progress(self.end, ranges, self.dead, self.deleted)
 
     # Acquiring
 
@@ -264,14 +265,22 @@ class QueueMachine:
         """The Queue has not run for so long, so it could read no acknowledgement and no renewal."""
         self.locked.all[:] = [replace(run, due_ms=run.due_ms + stalled_ms) for run in self.locked.all]
 
-    def trim(self, log_start: int) -> None:
-        """The log has no records below this offset. Locked records stay with their workers."""
-        self._log_start = log_start
+    def trim(self, log_start: int) -> int:
+        """The log has no records below this offset. Returns the number of unfinished offsets that this has cost.
+
+        Locked records stay with their workers.
+        """
+        self._log_start, deleted = log_start, 0
         for runs in (self.ready, self.delayed):
             if runs.all and runs.all[0].first < log_start:
-                self._finish(runs.take(0, log_start - 1))
+                gone = runs.take(0, log_start - 1)
+                deleted += sum(run.size for run in gone)
+                self._finish(gone)
         if self.end < log_start:
+            deleted += log_start - self.end
             self._skip_to(log_start)
+        self.deleted += deleted
+        return deleted
 
     # Changes of state
 

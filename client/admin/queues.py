@@ -42,6 +42,8 @@ class Backlog(msgspec.Struct, frozen=True):
     """The records that were rejected or out of attempts."""
     archiving: int | None = None
     """The dead records whose dead letters are not written yet."""
+    deleted: int | None = None
+    """The unfinished offsets that retention or a trim has deleted since the queue's last reset."""
 
 
 @contextlib.contextmanager

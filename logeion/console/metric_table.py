@@ -212,6 +212,7 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
             "group,topic,partition",
             "Records that were rejected or out of attempts.",
         ),
+        Row("logeion_queue_deleted_records_total", "group,topic,partition", "Offsets that were deleted undone."),
         Row("logeion_queue_members", "group", "Workers of the queue."),
     ],
     "Tiered storage": [

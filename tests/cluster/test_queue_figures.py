@@ -15,7 +15,10 @@ from logeion.cli.backups import archive
 from logeion.testing import broker
 from logeion.testing.clusters import Cluster
 from logeion.wire import apis
+from tests.client.queues import jobs, next_job
+from tests.harness.broker import running_broker
 from tests.harness.browser import address, running
+from tests.harness.command import run_logeion
 from tests.harness.error_codes import Code
 from tests.harness.in_process import run
 from tests.harness.polling import until
@@ -45,7 +48,15 @@ def worker(nodes: Cluster) -> Iterator[Member]:
 def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Cluster, worker: Member) -> None:
     for node in nodes.nodes:
         with httpx.Client(base_url=address(nodes, node), trust_env=False, timeout=WITHIN_S) as http:
-            wanted = {"name": "mail", "members": 1, "topics": ["mail"], "archiving": 0, "hidden": False, **COUNTS}
+            wanted = {
+                "name": "mail",
+                "members": 1,
+                "topics": ["mail"],
+                "archiving": 0,
+                "deleted": 0,
+                "hidden": False,
+                **COUNTS,
+            }
             until(
                 lambda http=http, wanted=wanted: http.get("/api/queues").json()["rows"] == [wanted],
                 WITHIN_S,
@@ -69,6 +80,7 @@ def test_every_node_shows_the_counts_in_its_api_its_metrics_and_top(nodes: Clust
             "logeion_queue_delayed_records": 2,
             "logeion_queue_archiving_records": 0,
             "logeion_queue_dead_records_total": 1,
+            "logeion_queue_deleted_records_total": 0,
         }
     shown = " ".join(run("top", "--once", "-i", "0.5s", "-b", nodes.bootstrap).split())
     assert "QUEUE WORKERS WAITING LOCKED DELAYED DEAD mail 1 4 3 2 1" in shown
@@ -143,3 +155,17 @@ def test_dead_letters_that_were_not_written_become_jobs_in_a_queue_without_their
             for tp, backlog in client.admin.queue_backlog(name).items()
         }
         assert (found["held"], found["again"]) == ((1, 0, 1), (1, 1, 0))
+
+
+def test_deleted_jobs_are_shown_without_a_worker_and_after_one_has_gone_on(tmp_path):
+    with running_broker(tmp_path) as broker, logeion.connect(broker.bootstrap) as client:
+        name = jobs(client, [b"job"] * 5)
+        where = logeion.TopicPartition(name, 0)
+        client.admin.reset_queue(name, {where: 1})
+        client.admin.delete_records(name, 0, 4)
+        assert client.admin.queue_backlog(name)[where].deleted == 3
+        with client.queue(name, group=name) as queue:
+            next_job(queue).accept().result()
+        shown = run_logeion("queue", "describe", name, "-b", broker.bootstrap)
+        assert "has deleted 3 unfinished jobs" in shown.stderr
+        until(lambda: f"has lost 3 unfinished offsets of {name}-0" in broker.log.read_text(), WITHIN_S)

@@ -69,7 +69,9 @@ async def _described(number: int, entry: m.QueueEntry | None, counts: bool) -> D
         return Described(partition_index=number, leader_epoch=-1)
     result = Described(partition_index=number, start_offset=entry.start, leader_epoch=entry.leader_epoch, lag=entry.lag)
     if counts:
-        result.counts = apis.ShareRecordCounts(entry.waiting, entry.locked, entry.delayed, entry.dead, entry.archiving)
+        result.counts = apis.ShareRecordCounts(
+            entry.waiting, entry.locked, entry.delayed, entry.dead, entry.archiving, entry.deleted
+        )
     if (progress := entry.progress) is not None:
         ranges = [apis.ShareStoredRange(*astuple(stored)) async for stored in paced(progress.ranges)]
         result.progress = apis.ShareProgress(progress.end, progress.dead, ranges)

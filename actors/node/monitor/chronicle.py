@@ -225,6 +225,11 @@ class Chronicle:
         text = f"the replica of {name} on node {self._node} {text}"
         self._note(level, f"replica.{kind}", text, topic=topic, partition=int(partition))
 
+    def on_jobs_deleted(self, loss: m.JobsDeleted) -> None:
+        """Retention or a trim has deleted unfinished jobs of a queue."""
+        text = f"queue {loss.group!r} has lost {loss.offsets:,} unfinished offsets of {loss.topic}-{loss.partition}"
+        self._note("warning", "group.jobs_deleted", f"{text} to retention or a trim", **msgspec.structs.asdict(loss))
+
     def act(self, level: Level, kind: str, user: str, host: str, text: str, **fields: str) -> None:
         """A user at this address has done something in the console; without a user, the admin token's holder has."""
         who = f"user {user!r}" if user else "the admin token"

@@ -107,5 +107,6 @@ def queue_metrics(image: MetadataImage, backlogs: Backlogs) -> list[Metric]:
         labelled("logeion_queue_delayed_records", records("delayed")),
         labelled("logeion_queue_archiving_records", records("archiving")),
         labelled("logeion_queue_dead_records_total", records("dead")),
+        labelled("logeion_queue_deleted_records_total", records("deleted")),
         labelled("logeion_queue_members", members),
     ]

@@ -34,6 +34,7 @@ class QueueRow(msgspec.Struct, frozen=True, gc=False):
     delayed: int | None
     archiving: int | None
     dead: int | None
+    deleted: int | None
     hidden: bool = False
 
 
@@ -112,8 +113,9 @@ def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEnt
     known, entries = sum(entry.topic_id in image.topics for entry in entries), _shown(image, entries, rights)
     topics = sorted({image.topics[entry.topic_id].name for entry in entries})
     if len(entries) < known:
-        return QueueRow(name, None, topics, None, None, None, None, None, hidden=True)
+        return QueueRow(name, None, topics, None, None, None, None, None, None, hidden=True)
     waiting, locked = [entry.waiting for entry in entries], [entry.locked for entry in entries]
+    deleted = [entry.deleted for entry in entries]
     return QueueRow(
         name=name,
         members=members,
@@ -123,4 +125,5 @@ def _row(image: MetadataImage, name: str, members: int, entries: list[m.QueueEnt
         delayed=sum(entry.delayed for entry in entries),
         archiving=sum(entry.archiving for entry in entries),
         dead=sum(entry.dead for entry in entries),
+        deleted=None if -1 in deleted else sum(deleted),
     )

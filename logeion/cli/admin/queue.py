@@ -35,7 +35,7 @@ if TYPE_CHECKING:
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
 
-FIGURES = ("lag", "waiting", "locked", "delayed", "dead")
+FIGURES = ("lag", "waiting", "locked", "delayed", "dead", "deleted")
 
 
 @click.group()
@@ -118,8 +118,9 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show queue NAME: its workers, and the unfinished jobs of each partition.
 
-    "dead" counts all jobs that have ever died. A job whose dead letter cannot be written stays in the lag. A count that
-    the broker does not report within a second is shown as unknown.
+    "dead" counts all jobs that have ever died. A job whose dead letter cannot be written stays in the lag. "deleted"
+    counts the jobs that retention or a trim has deleted undone. A count that the broker does not report within a second
+    is shown as unknown.
     """
 
     async def work(admin: Admin) -> tuple[GroupInfo, dict[TopicPartition, Backlog]]:
@@ -135,6 +136,11 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
         note(
             f"warning: {count(archiving, 'dead letter')} not written yet. If that lasts, check that their topic exists "
             "and has errors.deadletterqueue.group.enable=true"
+        )
+    if deleted := sum(row.deleted or 0 for row in backlog.values()):
+        note(
+            f"warning: retention or a trim has deleted {count(deleted, 'unfinished job')}. "
+            "Give the topic a retention.ms above the longest wait of a job"
         )
     if output == "json":
         about = {"queue": name, "state": info.state, "coordinator": info.coordinator}

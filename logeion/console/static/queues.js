@@ -21,12 +21,15 @@ const COUNTS = [
   figure("Locked", "locked"),
   detail("Delayed", "delayed"),
   detail("Dead", "dead"),
+  detail("Deleted", "deleted"),
 ];
 
 function state(queue, at) {
   if (holdsLetters(queue, at)) return badge("dead letters held", "bad");
   if (queue.waiting === null) return badge("unknown");
-  if (!(queue.waiting || queue.locked || queue.delayed)) return badge("empty", "good");
+  if (!(queue.waiting || queue.locked || queue.delayed)) {
+    return queue.deleted ? badge("empty, has lost jobs", "warn") : badge("empty", "good");
+  }
   return queue.members !== 0 ? badge("active") : badge("no worker", "warn");
 }
 
@@ -69,6 +72,7 @@ export function queuePage(visit) {
         `${count(queue.archiving)} dead letters cannot be written. Their topic must exist, and have`,
         h("code", "errors.deadletterqueue.group.enable=true"),
       ),
+      queue.deleted > 0 && notice("warn", `Retention or a trim has deleted unfinished jobs: ${count(queue.deleted)}.`),
       tiles(...COUNTS.map(([label]) => [label, count(queue[label.toLowerCase()])])),
       !queue.hidden && chart("Records", lines),
       card("Partitions", partitions, h("span.muted", `Workers: ${count(queue.members)}`)),

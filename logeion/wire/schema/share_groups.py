@@ -103,6 +103,8 @@ class ShareRecordCounts(Struct):
     dead: Int64 = 0
     # Dead records whose dead letters are not written yet.
     archiving: Int64 = 0
+    # Offsets that were deleted undone. 0.3.0 lacks this field.
+    deleted: Annotated[Int64, Tagged(0)] = -1
 
 
 class ShareStoredRange(Struct):

@@ -143,6 +143,24 @@ def test_the_lag_is_the_sum_of_the_waiting_locked_delayed_and_archiving_records(
     assert account.described(KEY, None, 0, world.now).lag == -1
 
 
+def test_jobs_that_were_deleted_undone_count_once_before_and_after_a_queue_has_seen_that():
+    def count_deleted():
+        return world.ledger.accounts[KEY].described(KEY, (25, 30), world.machine.locked.size, world.now).deleted
+
+    world = World(10, 10, 10, retry_delay_ms=1_000, dead_letter_topic="dlq.x")
+    world.fetch(most=10)
+    world.ack((0, 3, ACCEPT), (4, 6, RELEASE), (7, 7, REJECT))
+    world.store()
+    assert count_deleted() == world.machine.trim(25) == 3 + 15
+    world.store()
+    assert (count_deleted(), world.machine.trim(25)) == (18, 0)
+    world.ack((8, 9, ACCEPT, RELEASE))
+    world.change_leaders()
+    assert (count_deleted(), world.machine.trim(25)) == (19, 1)
+    world.change_leaders()
+    assert count_deleted() == 19
+
+
 def test_progress_beyond_the_end_of_a_truncated_log_is_dropped() -> None:
     ranges = [m.StoredRange(0, 1, m.AVAILABLE), m.StoredRange(3, 6, m.AVAILABLE, 2), m.StoredRange(8, 8, m.ARCHIVING)]
     assert cut(m.Progress(9, ranges), 5) == m.Progress(5, [ranges[0], m.StoredRange(3, 4, m.AVAILABLE, 2)])
