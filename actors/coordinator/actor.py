@@ -16,7 +16,7 @@ Sends:
 
 - to the offsets partition: ``OpenWriter`` (fences the group's earlier Coordinators), ``Append``;
 - to the group index: ``ReadGroup``, ``FetchOffsets``, ``DescribeGroup``;
-- to Node: ``GroupChanged``.
+- to Node: ``GroupChanged``, ``RebalanceCaused``.
 
 This file loads the group. ``machine`` decides each request, and ``group_service`` commits the decision before it
 replies. ``classic`` and ``consumer`` explain how a group of each protocol rebalances.
@@ -117,6 +117,7 @@ class CoordinatorShell(StateLogShell):
             grace_s=min(idle_s / 4, CROWDED_GRACE_S) if CROWDED in self.spec.configs else 0.0,
             went_idle=self._went_idle,
             on_state=lambda state: self.tell_node(GroupChanged(group=group, state=state)),
+            on_rebalance=self.tell_node,
         )
         service.start(upkeep=UPKEEP in self.spec.configs)
         self.service = service

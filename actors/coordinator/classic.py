@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import math
 from collections import Counter
-from collections.abc import Container, Mapping
+from collections.abc import Collection, Container, Mapping
 from enum import StrEnum
 
 import msgspec
@@ -28,6 +28,7 @@ from logeion.wire import errors
 from .. import messages as m
 from ..rules.consumer_protocol import subscribed_topics
 from ..settings.sections import GroupsSection
+from .causes import CAUSES_MAX, note_cause
 from .records import ClassicValue, GroupKey, GroupRecord, SavedMember, converted
 from .step import Now, Step, Token
 
@@ -174,6 +175,9 @@ class ClassicGroup:
             self._renew_session(member, now)
             step.reply(token, self._joined(member))
         else:
+            if self.state is not State.PREPARING:
+                same = self._same_subscription(member.protocols[0].metadata, request.protocols[0].metadata)
+                self._note_cause("rejoined" if same else "resubscribed", member, step, request.reason)
             self._rejoin(token, member, request, now, step)
 
     def _join_static(self, token: Token, request: m.JoinGroup, now: Now, fresh_id: str, step: Step) -> None:
@@ -208,6 +212,7 @@ class ClassicGroup:
                 answer = msgspec.structs.replace(answer, leader=old_leader, members=[])
             step.reply(token, answer)
         else:
+            self._note_cause("joined", member, step, request.reason)
             self._rejoin(token, member, request, now, step)
 
     def _same_subscription(self, before: bytes, now: bytes) -> bool:
@@ -231,6 +236,7 @@ class ClassicGroup:
         if member.instance_id is not None:
             self.static[member.instance_id] = member_id
         self._joined_during_delay = True
+        self._note_cause("joined", member, step, request.reason)
         self._rejoin(token, member, request, now, step)
 
     def _rejoin(self, token: Token, member: ClassicMember, request: m.JoinGroup, now: Now, step: Step) -> None:
@@ -289,6 +295,7 @@ class ClassicGroup:
         for member in [
             member for member in self.members.values() if member.joining is None and member.instance_id is None
         ]:
+            self._note_cause("late", member, step)
             self._remove_member(member, step)
         if self.members and all(member.joining is None for member in self.members.values()):
             # Only static members are left, and none has joined yet: they have their whole session to return.
@@ -402,12 +409,14 @@ class ClassicGroup:
             if member_id is None:
                 return UNKNOWN_MEMBER
         elif leaving.instance_id is None and self.pending.pop(leaving.member_id, None) is not None:
+            self._note_abandoned(step)
             return 0
         else:
             member_id = leaving.member_id
             code = check_member(self.members, self.static, member_id, leaving.instance_id)
             if code:
                 return code
+        self._note_cause("left", self.members[member_id], step, leaving.reason)
         self._remove_member(self.members[member_id], step)
         return 0
 
@@ -429,6 +438,29 @@ class ClassicGroup:
             self._prepare_rebalance(now, step)
         elif self.state is State.PREPARING:
             self._try_complete_join(now, step)
+
+    def _note_cause(self, cause: m.Cause, member: ClassicMember, step: Step, reason: str = "") -> None:
+        topics: Collection[str] | None = ()
+        if self.protocol_type == "consumer" and len(step.causes) < CAUSES_MAX:
+            try:
+                topics = subscribed_topics(member.protocols[0].metadata)
+            except ValueError:
+                topics = None
+        session_ms = member.session_timeout_ms
+        note_cause(
+            step,
+            self.group,
+            self.generation,
+            cause,
+            member,
+            topics=topics,
+            session_timeout_ms=session_ms,
+            reason=reason,
+        )
+
+    def _note_abandoned(self, step: Step) -> None:
+        if self.state in (State.STABLE, State.COMPLETING) and not step.causes:
+            step.causes.append(m.RebalanceCaused(group=self.group, generation=self.generation, cause="abandoned"))
 
     # Checks, timers, log --------------------------------------------------------------------------------------------
 
@@ -475,7 +507,10 @@ class ClassicGroup:
         for name in gone:
             del self.pending[name]
         lapsed = [member for member in self.members.values() if not member.parked and member.expires <= now.mono]
+        if gone:
+            self._note_abandoned(step)
         for member in lapsed:
+            self._note_cause("expired", member, step)
             self._remove_member(member, step)
         if gone or lapsed:
             self._rebalance_after_removal(now, step)
@@ -484,6 +519,7 @@ class ClassicGroup:
         if self.unsynced and self._sync_deadline <= now.mono:
             self._sync_deadline = math.inf
             for member in [self.members[name] for name in sorted(self.unsynced)]:
+                self._note_cause("late", member, step)
                 self._remove_member(member, step)
             self._rebalance_after_removal(now, step)
         for when in self._deadlines():

@@ -59,6 +59,7 @@ def join(
     member.subscribed_topics, member.subscribed_regex, member.assignor = wanted, None, None
     member.left = False
     if changed:
+        group.note_cause("joined" if fresh else "resubscribed", member, step, request.reason)
         group.refresh(known, now, step)
     _reconcile(group, member, subscription, known)
     member.expires = now.mono + member.session_timeout_ms / 1000
@@ -189,6 +190,7 @@ def leave(group: ConsumerGroup, request: m.LeaveGroup, known: Known, now: Now, s
             member_id = group.static.get(leaving.instance_id, "")
         code = check_member(group.members, group.static, member_id, leaving.instance_id)
         if not code:
+            group.note_cause("left", group.members[member_id], step, leaving.reason)
             group.remove(group.members[member_id], now, step)
             left = True
         results.append(m.LeavingMember(member_id=leaving.member_id, instance_id=leaving.instance_id, code=code))

@@ -24,10 +24,19 @@ import msgspec
 
 from logeion.wire import errors
 
-from ..messages import ConsumerHeartbeat, ConsumerHeartbeatAnswered, GroupDescribed, OffsetToCommit, TopicPartitions
+from ..messages import (
+    Cause,
+    ConsumerHeartbeat,
+    ConsumerHeartbeatAnswered,
+    GroupDescribed,
+    OffsetToCommit,
+    RebalanceCaused,
+    TopicPartitions,
+)
 from ..rules.topic_patterns import Patterns, compiled
 from ..settings.sections import GroupsSection
 from .assignors import ASSIGNORS, DEFAULT, Partitions
+from .causes import note_cause
 from .members import ConsumerMember, as_lists, as_set
 from .records import ConsumerValue, GroupKey, GroupRecord, MemberKey, MemberValue
 from .step import Known, Now, Step
@@ -95,6 +104,7 @@ class ConsumerGroup:
         before = self.stored_fields(member)
         new_principal, member.principal = member.principal != request.principal, request.principal
         if self._update_member(member, request) or joined:
+            self.note_cause("joined" if joined else "resubscribed", member, step)
             self.refresh(known, now, step)
         elif new_principal and member.subscribed_regex:
             self.topics_changed(known, now, step)
@@ -189,6 +199,7 @@ class ConsumerGroup:
             member.left = True
             self.save(member, step)
         else:
+            self.note_cause("left", member, step)
             self.remove(member, now, step)
             self.rebalance_after_removal(known, now, step)
         return ConsumerHeartbeatAnswered(member_id=member.member_id, member_epoch=request.member_epoch)
@@ -202,6 +213,24 @@ class ConsumerGroup:
         step.records.append(GroupRecord(MemberKey(self.group, member.member_id), None))
         if not self.members:
             self.empty_since_ms = now.wall_ms
+
+    def note_cause(self, cause: Cause, member: ConsumerMember, step: Step, reason: str = "") -> None:
+        """Note that this member ends the group epoch."""
+        topics = None if member.subscribed_regex else member.subscribed_topics
+        session_ms = self._session_ms(member)
+        note_cause(
+            step,
+            self.group,
+            self.group_epoch,
+            cause,
+            member,
+            topics=topics,
+            session_timeout_ms=session_ms,
+            reason=reason,
+        )
+
+    def _session_ms(self, member: ConsumerMember) -> int:
+        return member.session_timeout_ms if member.classic else self.settings.consumer_session_timeout_ms
 
     def _update_member(self, member: ConsumerMember, request: ConsumerHeartbeat) -> bool:
         """Take over what the request says about the member. Returns whether the target may change by it."""
@@ -256,6 +285,7 @@ class ConsumerGroup:
         wanted = self._subscriptions(known)
         topics = {name: known[name] for names in wanted.values() for name in names}
         if topics != self.topics or (self.may_describe is not None and self._has_denied_target(wanted)):
+            step.causes.append(RebalanceCaused(group=self.group, generation=self.group_epoch, cause="topics"))
             self._compute_target(wanted, known, now, step)
 
     def _has_denied_target(self, wanted: Mapping[str, set[str]]) -> bool:
@@ -353,6 +383,7 @@ class ConsumerGroup:
             return
         gone = [m for m in self.members.values() if min(m.expires, m.due) <= now.mono]
         for member in gone:
+            self.note_cause("expired" if member.expires <= member.due else "late", member, step)
             self.remove(member, now, step)
         if gone:
             self.rebalance_after_removal(known, now, step)
@@ -412,8 +443,7 @@ class ConsumerGroup:
         Each member has a whole session, and a whole rebalance timeout if it is giving up partitions.
         """
         for member in self.members.values():
-            session_ms = member.session_timeout_ms if member.classic else self.settings.consumer_session_timeout_ms
-            member.expires = now.mono + session_ms / 1000
+            member.expires = now.mono + self._session_ms(member) / 1000
             if member.revoking:
                 member.due = now.mono + member.rebalance_timeout_ms / 1000
             self.wake_at(min(member.expires, member.due))

@@ -45,7 +45,8 @@ class GroupService(Component):
     """One group. ``writer`` has fenced the group's earlier Coordinators.
 
     ``went_idle()`` is called once, when the group needs no process any more. By then requests are refused, so that
-    gateways ask the next Coordinator. ``on_state`` gets each new state of the group.
+    gateways ask the next Coordinator. ``on_state`` gets each new state of the group, and ``on_rebalance`` each
+    cause of a rebalance.
 
     ``grace_s`` goes with a short ``idle_s``. The first request may take so much longer to come, and a group that stays
     in use is checked for idleness only so often.
@@ -62,6 +63,7 @@ class GroupService(Component):
         idle_s: float,
         went_idle: Callable[[], None],
         on_state: Callable[[str], None],
+        on_rebalance: Callable[[m.RebalanceCaused], None],
         grace_s: float = 0.0,
     ) -> None:
         super().__init__(system.loop)
@@ -70,7 +72,7 @@ class GroupService(Component):
         self._state = machine.entry().state if machine.exists else "Empty"
         self._system = system
         self._writer, self._index, self._store = writer, index, store
-        self._went_idle, self._on_state = went_idle, on_state
+        self._went_idle, self._on_state, self._on_rebalance = went_idle, on_state, on_rebalance
         # Only the jobs of this line touch the machine, because a long decision runs in a thread.
         self._deciding = Line(system.pacer, system.loop)
         # Decisions are carried out in their order, large ones in steps. The machine may be ahead meanwhile.
@@ -186,6 +188,8 @@ class GroupService(Component):
 
     def follow(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
+        for cause in step.causes:
+            self._on_rebalance(cause)
         if step.records and type(step.records[-1].key) is not OffsetKey:
             self._note_state(written=True)
         self._line.add(self._carry_out(step))

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ..messages import InTransaction, Message
+from ..messages import InTransaction, Message, RebalanceCaused
 from .records import GroupRecord
 
 Token = int
@@ -40,6 +40,7 @@ class Step(msgspec.Struct):
     records: list[GroupRecord] = []
     replies: list[tuple[Token, Message]] = []
     pending: PendingRecords | None = None
+    causes: list[RebalanceCaused] = []
 
     def reply(self, token: Token, message: Message) -> None:
         self.replies.append((token, message))

@@ -6,6 +6,8 @@ are opaque bytes of the clients' embedded protocol.
 
 from __future__ import annotations
 
+from typing import Literal
+
 import msgspec
 
 from .base import Message
@@ -21,6 +23,11 @@ CROWDED = "crowded"
 
 # The setting in the spec of a Coordinator or group index that says: the cluster writes Kafka's record format.
 KAFKA_FORMAT = "kafka-format"
+
+# The most characters that an event keeps of a client's id or reason. Java's client cuts its reasons there, too.
+TEXT_MAX = 255
+
+Cause = Literal["joined", "left", "expired", "late", "resubscribed", "rejoined", "abandoned", "topics"]
 
 # Gateway and Coordinator
 
@@ -49,6 +56,7 @@ class JoinGroup(Message, frozen=True, kw_only=True):
     rebalance_timeout_ms: int
     require_member_id: bool
     can_skip_assignment: bool = False
+    reason: str = ""
 
 
 class JoinedMember(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -114,6 +122,7 @@ class LeavingMember(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     member_id: str
     instance_id: str | None = None
     code: int = 0
+    reason: str = ""
 
 
 class LeaveGroup(Message, frozen=True, kw_only=True):
@@ -388,6 +397,26 @@ class TopicsGone(Message, frozen=True, kw_only=True):
     topic_ids: list[str]
 
 
+# Coordinator and Node
+
+
+class RebalanceCaused(Message, frozen=True, kw_only=True):
+    """Coordinator to Node: this ends the group's ``generation``, or group epoch. A rebalance may have several causes.
+
+    ``reason`` has the client's own words (KIP-800). ``topics`` are the member's; None if they are many or unknown.
+    """
+
+    group: str
+    generation: int
+    cause: Cause
+    member_id: str = ""
+    client_id: str = ""
+    host: str = ""
+    timeout_ms: int = 0
+    reason: str = ""
+    topics: list[str] | None = []
+
+
 # Node, Gateways and group indexes, about which Coordinators and indexes run
 
 
@@ -469,6 +498,7 @@ AnyGroupMessage = (
     | GroupRead
     | UseKafkaFormat
     | TopicsGone
+    | RebalanceCaused
     | EnsureCoordinator
     | CoordinatorRunning
     | CoordinatorStopped

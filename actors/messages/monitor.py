@@ -27,6 +27,7 @@ class ListEvents(Message, frozen=True, kw_only=True):
     """Node to Node: send the newest events of your own actors, from this level on, with ``match`` in kind or text.
 
     ``acts`` asks also for the events that name users. An older release would show those to every visitor.
+    ``rebalances`` asks also for those that name members. An older release would not check their topics.
     """
 
     since_ms: int = 0
@@ -34,6 +35,8 @@ class ListEvents(Message, frozen=True, kw_only=True):
     match: str = ""
     limit: int = 200
     acts: bool = False
+    rebalances: bool = False
+    group: str = ""
 
 
 class EventsListed(Message, frozen=True, kw_only=True):

@@ -424,6 +424,10 @@ class NodeShell(Shell):
     def _group_changed(self, lane: Lane, request: int, message: m.GroupChanged) -> None:
         self.monitor.chronicle.group(message)
 
+    @handles(m.RebalanceCaused)
+    def _on_rebalance(self, lane: Lane, request: int, message: m.RebalanceCaused) -> None:
+        self.monitor.chronicle.note_rebalance(message)
+
     @handles(m.DescribeSyncs)
     async def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
         workers = await self.monitor.offsets.syncs()

@@ -156,7 +156,7 @@ class ClassicMember(Member):
         return False
 
     async def _leave(self) -> None:
-        request = self._membership.leave(for_good=self._leaves)
+        request = self._membership.leave(for_good=self._leaves, reason=self.leave_reason)
         if request is not None:
             # Not on the connection for heartbeats: there it might wait behind a join that is not answered yet.
             await self._ask(LEAVE_GROUP, request, purpose=self._commit_purpose)

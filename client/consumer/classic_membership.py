@@ -175,7 +175,7 @@ class ClassicMembership:
             group_instance_id=self.instance_id,
         )
 
-    def leave(self, *, for_good: bool = False) -> apis.LeaveGroupRequest | None:
+    def leave(self, *, for_good: bool = False, reason: str = "") -> apis.LeaveGroupRequest | None:
         """The request to leave; None for a member that never joined, and for a static one that may come back."""
         if (self.instance_id is not None and not for_good) or not self.member_id:
             return None
@@ -184,7 +184,9 @@ class ClassicMembership:
             member_id=self.member_id,
             members=[
                 apis.MemberIdentity(
-                    member_id=self.member_id, group_instance_id=self.instance_id, reason="the consumer was closed"
+                    member_id=self.member_id,
+                    group_instance_id=self.instance_id,
+                    reason=reason or "the consumer was closed",
                 )
             ],
         )

@@ -95,6 +95,7 @@ class Member(abc.ABC):
         self._seat = seat
         self._reporting: asyncio.Task[None] | None = None
         self._leaves = seat is not None and seat.leaves
+        self.leave_reason: str = ""  # for the coordinator's log, unless the program closes the consumer
         self._purpose = cluster.own_purpose("member")
         self._commit_purpose = cluster.own_purpose("commit")  # a commit must not wait behind a join
         self._offsets = GroupOffsets(cluster)
@@ -613,15 +614,17 @@ class Member(abc.ABC):
         if not (why := self.life.overdue(clock.now())):
             return False
         self._expel(why)
-        self._leaving = begin(self._drop_out())
+        self._leaving = begin(self._drop_out(why))
         return True
 
-    async def _drop_out(self) -> None:
+    async def _drop_out(self, why: str) -> None:
         await cancel(self._beating)
+        self.leave_reason = why
         try:
             async with clock.timeout(LEAVE_S):  # otherwise the session times out
                 await self._leave()
         finally:
+            self.leave_reason = ""
             self._membership.forget()
 
     def _expel(self, why: str) -> None:

@@ -11,6 +11,7 @@ import logging
 from logeion.wire import apis, errors
 
 from ... import messages as m
+from ...messages.groups import TEXT_MAX
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import most_named
@@ -91,6 +92,7 @@ async def join_group(
         rebalance_timeout_ms=rebalance_ms,
         require_member_id=version >= MEMBER_ID_SINCE and request.group_instance_id is None,
         can_skip_assignment=version >= SKIP_SINCE,
+        reason=(request.reason or "")[:TEXT_MAX],
     )
     timeout_s = max(rebalance_ms, request.session_timeout_ms, 0) / 1000 + SLACK_S
     try:
@@ -181,7 +183,11 @@ async def leave_group(
     several = exchange.header.api_version >= SEVERAL_LEAVE_SINCE
     if several:
         leaving = [
-            m.LeavingMember(member_id=member.member_id, instance_id=member.group_instance_id)
+            m.LeavingMember(
+                member_id=member.member_id,
+                instance_id=member.group_instance_id,
+                reason=(member.reason or "")[:TEXT_MAX],
+            )
             async for member in paced(request.members)
         ]
     else:
@@ -217,7 +223,7 @@ async def _pieces(leaving: list[m.LeavingMember]) -> list[list[m.LeavingMember]]
             pieces.append([])
             size = 0
         pieces[-1].append(member)
-        size += len(member.member_id) + len(member.instance_id or "")
+        size += len(member.member_id) + len(member.instance_id or "") + len(member.reason)
     return pieces
 
 

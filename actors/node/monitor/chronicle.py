@@ -22,6 +22,7 @@ from ...metadata import safety
 from ...metadata.mirrors import MirrorChanged, MirrorDeleted, MirrorStop
 from ...metadata.security import AclChanged, CredentialChanged, QuotaChanged
 from ...runtime.output.recent import Recent
+from .rebalances import REBALANCE, LineLimit, format_rebalance, rebalance_fields
 
 # The events that are kept of each kind. So a storm of one kind does not push out its cause.
 KEPT = 500
@@ -39,6 +40,11 @@ _LEVELS: tuple[Level, ...] = get_args(Level)
 _SECURITY: dict[type, str] = {AclChanged: "an ACL", CredentialChanged: "a user's credential", QuotaChanged: "a quota"}
 
 
+def is_asked_for(event: Event, asked: m.ListEvents) -> bool:
+    """Whether the event has the question's text and group."""
+    return (asked.match in event.kind or asked.match in event.text) and asked.group in ("", event.fields.get("group"))
+
+
 class Chronicle:
     """``now_ms`` is the time of day. ``write`` gets the events that belong into this node's log."""
 
@@ -46,6 +52,7 @@ class Chronicle:
         self._node, self._now_ms, self._write = node, now_ms, write
         self._kept: dict[str, Recent[tuple[int, Event]]] = defaultdict(lambda: Recent(KEPT, _PACKS))
         self._number = 0
+        self._rebalance_lines = LineLimit()
         # The nodes that are not fenced, and their broker epochs.
         self._inside: dict[int, int] = {}
         self._quorum_leader = -1
@@ -60,25 +67,27 @@ class Chronicle:
 
     def events(self, asked: m.ListEvents, *, own: bool = False) -> list[Event]:
         """The newest matching events, oldest first; with ``own`` only those that other nodes do not know."""
-        levels, match = _LEVELS[_LEVELS.index(asked.level) :], asked.match
+        levels = _LEVELS[_LEVELS.index(asked.level) :]
         found = sorted(
             (number, event)
             for kind, kept in self._kept.items()
             if (not own or kind.startswith(OWN)) and (asked.acts or not kind.startswith(ACTS))
+            if asked.rebalances or kind != REBALANCE
             for number, event in kept.since(asked.since_ms)
-            if event.level in levels and (match in kind or match in event.text)
+            if event.level in levels and is_asked_for(event, asked)
         )
         return [event for _, event in found[-asked.limit :]]
 
     def _note(
         self, level: Level, kind: str, text: str, logged: bool = True, /, **fields: int | str | list[int]
-    ) -> None:
+    ) -> Event:
         event = Event(self._now_ms(), self._node, level, kind, text, fields)
         self._number += 1
         self._kept[kind].add(event.at_ms, (self._number, event))
         self.counts[kind] += 1
         if logged:
             self._write(event)
+        return event
 
     # The metadata log
 
@@ -234,6 +243,13 @@ class Chronicle:
         """A user at this address has done something in the console; without a user, the admin token's holder has."""
         who = f"user {user!r}" if user else "the admin token"
         self._note(level, ACTS + kind, f"{who} at {host} {text}"[:ACT_MAX], user=user, host=host, **fields)
+
+    def note_rebalance(self, caused: m.RebalanceCaused) -> None:
+        """A group rebalances. That is a warning if the coordinator had to remove a member."""
+        level: Level = "warning" if caused.cause in ("expired", "late") else "info"
+        event = self._note(level, REBALANCE, format_rebalance(caused), False, **rebalance_fields(caused))
+        if line := self._rebalance_lines.admit(event):
+            self._write(line)
 
     def group(self, change: m.GroupChanged) -> None:
         """A group has a new state."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import heapq
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -11,37 +12,26 @@ from msgspec.structs import replace
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, Route
-from logeion.console.shapes import Level
 from logeion.console.time_slices import Recent, mapped, next_turn
 from logeion.console.view import ClusterRow, PartitionRow
 
 from ... import messages as m
 from ...metadata.image import Key, PartitionChanged, Topic
 from ...rules.queues_topic import QUEUES_TOPIC
-from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, EVERYTHING, TOPIC, Permissions
+from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, DESCRIBE_CONFIGS, TOPIC, Permissions
 from ..machine.figures import cluster_row
+from .events_api import get_events
 from .mirror_figures import describe_all, stops_in
-from .queries import Limit, Listing, Named, Number, Query, Text, topic_named
+from .queries import Listing, Named, topic_named
 from .service import Monitor
 from .tier_figures import Reports, gather_tiers
-from .user_rights import UserRights, sees_event
+from .user_rights import UserRights
 
 PROBLEMS = ("offline", "under_min_isr", "under_replicated", "reassigning")
 _RANKS = {problem: rank for rank, problem in enumerate((*PROBLEMS, ""))}
 # The partitions with problems that the overview names.
 NAMED = 5
-CLIENTS_S, EVENTS_S = 0.8, 0.4
-# The newest events of each node, among which those that a user may see are looked for.
-SIFTED = 2_000
-
-
-class EventsQuery(Query, frozen=True):
-    """The newest events from this time and level on, with ``match`` in their kind or text."""
-
-    since_ms: Number = 0
-    level: Level = "info"
-    match: Text = ""
-    limit: Limit = 200
+CLIENTS_S = 0.8
 
 
 class ClusterApi:
@@ -60,7 +50,7 @@ class ClusterApi:
             Route("/api/overview", Need.READ, self._overview, for_users=True),
             Route("/api/topics", Need.READ, self._topics, for_users=True),
             Route("/api/topic", Need.READ, self._topic, for_users=True),
-            Route("/api/events", Need.READ, self._events, for_users=True),
+            Route("/api/events", Need.READ, partial(get_events, monitor, users), for_users=True),
         ]
 
     async def _ask_logs(self) -> tuple[dict[Key, m.LogEnds], int]:
@@ -197,23 +187,6 @@ class ClusterApi:
         may = self._users.on_topic(call, topic.name)
         configs = image.topic_configs(topic.name) if "see_settings" in may else None
         return {**summary, **query.page(rows), "configs": configs, "may": may, "at_ms": at_ms}
-
-    async def _events(self, call: Call) -> object:
-        query, rights, peers = call.query(EventsQuery), self._users.of(call), self._monitor.peers
-        question = m.ListEvents(**msgspec.structs.asdict(query), acts=Need.RECORDS in call.caller.needs)
-        if rights is not EVERYTHING:
-            question = replace(question, limit=SIFTED)
-        others = peers.others()
-        asked = (peers.try_ask(node, m.MONITOR, question, m.EventsListed, EVENTS_S) for node in others)
-        answers = dict(zip(others, await asyncio.gather(*asked), strict=True))
-        await next_turn()
-        events = [event for answer in answers.values() if answer for event in answer.events]
-        events = sorted(events + self._monitor.chronicle.events(question), key=lambda event: event.at_ms)
-        if rights is not EVERYTHING:
-            events = list(
-                filter(None, await mapped(lambda event: event if sees_event(rights, event) else None, events))
-            )
-        return {"events": events[-query.limit :], "silent": [node for node in others if answers[node] is None]}
 
 
 def _named(rows: list[PartitionRow]) -> list[PartitionRow]:

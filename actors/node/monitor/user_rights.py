@@ -30,6 +30,7 @@ from ...settings import resources
 from ...settings.config import Config
 from ..machine.state import NodeState
 from .chronicle import ACTS
+from .rebalances import ANY_TOPIC, REBALANCE, remove_reason
 
 # The words by which a page learns what to offer: what a token needs for each, and what a user needs.
 _ON_CLUSTER = {
@@ -113,6 +114,21 @@ class UserRights:
     ) -> list[str]:
         allows = self._of(caller).allows
         return [word for word, (need, right) in table.items() if need in caller.needs and allows(right, kind, name)]
+
+
+def restrict_event(rights: Permissions, event: Event) -> Event | None:
+    """The part of the event that a user may see."""
+    if not sees_event(rights, event):
+        return None
+    if event.kind != REBALANCE:
+        return event
+    is_admin, topics = rights.allows(ALTER, CLUSTER), str(event.fields["topics"])
+    if topics == ANY_TOPIC:
+        return event if is_admin else None
+    if not all(rights.allows(DESCRIBE, TOPIC, name) for name in topics.split(",") if name):
+        return None
+    # The reasons of Java's client name topics, also those of other members.
+    return event if is_admin else remove_reason(event)
 
 
 def sees_event(rights: Permissions, event: Event) -> bool:

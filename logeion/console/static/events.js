@@ -14,7 +14,7 @@ function joined(events) {
   const rows = [];
   for (const event of events) {
     const first = latest.get(event.kind);
-    if (first && event.kind !== "group.state" && event.at_ms - first.at_ms < TOGETHER_MS) {
+    if (first && !event.kind.startsWith("group.") && event.at_ms - first.at_ms < TOGETHER_MS) {
       first.more += 1;
     } else {
       rows.push({ ...event, more: 0 });

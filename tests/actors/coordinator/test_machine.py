@@ -37,11 +37,13 @@ class Driver:
         self.tokens = itertools.count(1)
         self.answers: dict[int, Any] = {}
         self.log: list[GroupRecord] = []
+        self.causes: list[m.RebalanceCaused] = []
 
     def now(self) -> Now:
         return Now(self.time, int(self.time * 1000) + 1_000_000)
 
     def take(self, step: Step) -> None:
+        self.causes += step.causes
         self.log += [decode(*encode(r)) for r in step.records]
         for record in step.records:
             store = GroupStore()

@@ -1,0 +1,56 @@
+"""``/api/events``: the events of all nodes, as far as the caller may see them."""
+
+from __future__ import annotations
+
+import asyncio
+
+from msgspec.structs import asdict, replace
+
+from logeion.console.access import Need
+from logeion.console.routes import Call
+from logeion.console.shapes import Event, Level
+from logeion.console.time_slices import mapped, next_turn
+
+from ... import messages as m
+from ...runtime.cluster.permissions import EVERYTHING, Permissions
+from .chronicle import is_asked_for
+from .queries import Limit, Number, Query, Text
+from .service import Monitor
+from .user_rights import UserRights, restrict_event
+
+EVENTS_S = 0.4
+# The newest events of each node, among which those that a user may see are looked for.
+SIFTED = 2_000
+
+
+class EventsQuery(Query, frozen=True):
+    """The newest events from this time and level on, with ``match`` in their kind or text, and of this ``group``."""
+
+    since_ms: Number = 0
+    level: Level = "info"
+    match: Text = ""
+    group: Text = ""
+    limit: Limit = 200
+
+
+async def get_events(monitor: Monitor, users: UserRights, call: Call) -> object:
+    """The route."""
+    question = m.ListEvents(**asdict(call.query(EventsQuery)), acts=Need.RECORDS in call.caller.needs)
+    events, silent = await list_events(monitor, users.of(call), question)
+    return {"events": events, "silent": silent}
+
+
+async def list_events(monitor: Monitor, rights: Permissions, wanted: m.ListEvents) -> tuple[list[Event], list[int]]:
+    """The events, oldest first, and the nodes that have not answered."""
+    question = replace(wanted, rebalances=True, limit=wanted.limit if rights is EVERYTHING else SIFTED)
+    others = monitor.peers.others()
+    asked = (monitor.peers.try_ask(node, m.MONITOR, question, m.EventsListed, EVENTS_S) for node in others)
+    answers = dict(zip(others, await asyncio.gather(*asked), strict=True))
+    await next_turn()
+    events = [event for answer in answers.values() if answer for event in answer.events]
+    events = sorted(events + monitor.chronicle.events(question), key=lambda event: event.at_ms)
+    if rights is not EVERYTHING:
+        events = list(filter(None, await mapped(lambda event: restrict_event(rights, event), events)))
+    # An older node ignores ``group``. And a match in a hidden part of the text would give that part away.
+    events = [event for event in events if is_asked_for(event, question)]
+    return events[-wanted.limit :], [node for node in others if answers[node] is None]

@@ -1,0 +1,88 @@
+"""The text and the fields of a rebalance's event, and the limit on its log lines. Pure."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from msgspec.structs import replace
+
+from logeion.console.shapes import Event
+
+from ... import messages as m
+
+REBALANCE = "group.rebalance"
+# The field ``topics`` of a member whose topics are not listed.
+ANY_TOPIC = "*"
+# The log lines of each group and cause in a period.
+LINES, PERIOD_MS = 5, 60_000
+COUNTED_MAX = 10_000
+
+_TEXTS: dict[m.Cause, str] = {
+    "joined": "{client} has joined",
+    "left": "{client} has left",
+    "expired": "{client} has sent no heartbeat for {timeout_ms} ms (its session timeout)",
+    "late": "{client} has not followed a rebalance within {timeout_ms} ms (max.poll.interval.ms), and is removed",
+    "resubscribed": "{client} has changed its subscription",
+    "rejoined": "{client} has asked for a new assignment",
+    "abandoned": "a client has asked for a member id, and has not joined with it",
+    "topics": "its topics or their partitions have changed",
+}
+# librdkafka gives no reason, and the consumer protocol has no field for one.
+_LEFT_SILENTLY = "{client} has left: it was closed, or has not polled for {timeout_ms} ms (max.poll.interval.ms)"
+
+
+def format_rebalance(caused: m.RebalanceCaused) -> str:
+    """The event's text. What the client has chosen is quoted, so it cannot forge a line or steer a terminal."""
+    text = _LEFT_SILENTLY if caused.cause == "left" and not caused.reason else _TEXTS[caused.cause]
+    text = text.format(client=f"client {caused.client_id!r} at {caused.host}", timeout_ms=caused.timeout_ms)
+    group = caused.group if caused.group.isprintable() else repr(caused.group)
+    return f"group {group} rebalances: {text}{_format_reason(caused.reason)}"
+
+
+def _format_reason(reason: str) -> str:
+    return f"; its reason: {reason!r}" if reason else ""
+
+
+def rebalance_fields(caused: m.RebalanceCaused) -> dict[str, int | str | list[int]]:
+    """The event's fields."""
+    return {
+        "group": caused.group,
+        "generation": caused.generation,
+        "cause": caused.cause,
+        "member": caused.member_id,
+        "client": caused.client_id,
+        "host": caused.host,
+        "reason": caused.reason,
+        "topics": ANY_TOPIC if caused.topics is None else ",".join(caused.topics),
+    }
+
+
+def remove_reason(event: Event) -> Event:
+    """The event without the client's own words."""
+    text = event.text.removesuffix(_format_reason(str(event.fields["reason"])))
+    return replace(event, text=text, fields={**event.fields, "reason": ""})
+
+
+class LineLimit:
+    """Counts each cause by itself, so that the joins of a deploy do not hide a timeout."""
+
+    def __init__(self) -> None:
+        self._period = 0
+        self._lines: Counter[int] = Counter()
+        self._skipped: Counter[int] = Counter()
+
+    def admit(self, event: Event) -> Event | None:
+        """The event as it is logged, or None if it gets no line."""
+        if (period := event.at_ms // PERIOD_MS) != self._period or len(self._lines) >= COUNTED_MAX:
+            self._period = period
+            self._lines.clear()
+        if len(self._skipped) >= COUNTED_MAX:
+            self._skipped.clear()
+        key = hash((event.fields["group"], event.fields["cause"]))  # a group's name may be long
+        self._lines[key] += 1
+        if self._lines[key] > LINES:
+            self._skipped[key] += 1
+            return None
+        if skipped := self._skipped.pop(key, 0):
+            return replace(event, text=f"{event.text} (not logged before this line: {skipped} of the same cause)")
+        return event

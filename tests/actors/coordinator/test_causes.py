@@ -1,0 +1,115 @@
+"""Each rebalance names its member and its cause: in the machine, in the events and in the log."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from logeion.actors import messages as m
+from logeion.actors.node.monitor.chronicle import Chronicle
+from logeion.actors.node.monitor.events_api import list_events
+from logeion.actors.node.monitor.rebalances import LINES, PERIOD_MS
+from logeion.actors.runtime.cluster.permissions import EVERYTHING
+from logeion.console.shapes import Event
+
+from .test_machine import TOPIC_ID, Driver, beat, subscription
+
+
+def take_causes(group: Driver) -> list[tuple[str, str]]:
+    causes, group.causes = group.causes, []
+    return [(caused.cause, caused.client_id) for caused in causes]
+
+
+def test_a_classic_rebalance_names_who_began_it_and_not_those_who_follow() -> None:
+    group = Driver()
+    (old,) = group.stable("old", client_id="old")
+    token = group.join(client_id="new")
+    group.join(old, client_id="old")
+    assert take_causes(group) == [("joined", "old"), ("joined", "new")]
+    leaving = m.LeavingMember(member_id=group.answers[token].member_id, reason="too slow")
+    group.send(m.LeaveGroup(group="g", members=[leaving]))
+    group.join(old, client_id="old")
+    (left,) = group.causes
+    assert (left.cause, left.client_id, left.host, left.reason) == ("left", "new", "127.0.0.1", "too slow")
+
+
+@pytest.mark.parametrize(("topic", "cause"), [("t", "rejoined"), ("u", "resubscribed")])
+def test_a_classic_member_that_joins_again_is_named(topic: str, cause: str) -> None:
+    group = Driver()
+    (member,) = group.stable("a")
+    group.join(member, protocols=[m.GroupProtocol(name="range", metadata=subscription(topic))])
+    assert take_causes(group)[1:] == [(cause, "c")]
+
+
+@pytest.mark.parametrize(("session_ms", "cause", "limit_ms"), [(10_000, "expired", 10_000), (60_000, "late", 20_000)])
+def test_a_removed_classic_member_is_named_with_its_timeout(session_ms: int, cause: str, limit_ms: int) -> None:
+    group = Driver()
+    group.stable("a", client_id="silent", session_timeout_ms=session_ms)
+    group.join()
+    group.wait(limit_ms / 1000 + 1)
+    assert group.causes[-1].timeout_ms == limit_ms
+    assert take_causes(group)[2:] == [(cause, "silent")]
+
+
+def test_a_static_members_return_is_no_cause_but_an_unused_member_id_is() -> None:
+    group = Driver()
+    group.stable("a", instance_id="a")
+    group.join(instance_id="a", session_timeout_ms=60_000)
+    group.join(require_member_id=True)
+    group.wait(11)
+    assert take_causes(group)[1:] == [("abandoned", "")]
+
+
+def test_each_epoch_of_the_consumer_protocol_has_a_cause() -> None:
+    group = Driver()
+    group.ask(beat("a", 0, client_id="a"))
+    epoch = group.ask(beat("b", 0, client_id="b")).member_epoch
+    group.ask(beat("a", 1, [0, 1, 2, 3], client_id="a"))
+    group.wait(11)
+    group.ask(beat("b", epoch, client_id="b", subscribed_topics=["t", "u"]))
+    group.take(group.machine.topics_changed({"t": (TOPIC_ID, 8)}, group.now()))
+    group.machine.migrates = True
+    classic = group.answers[group.join()].member_id
+    group.send(m.LeaveGroup(group="g", members=[m.LeavingMember(member_id=classic)]))
+    group.ask(beat("d", 0, client_id="d"))
+    group.ask(beat("d", -1))
+    group.wait(60)
+    assert [caused.generation for caused in group.causes] == list(range(group.machine.describe().group_epoch))
+    assert take_causes(group) == [
+        *[("joined", "a"), ("joined", "b"), ("late", "a"), ("resubscribed", "b"), ("topics", "")],
+        *[("joined", "c"), ("left", "c"), ("joined", "d"), ("left", "d"), ("expired", "b")],
+    ]
+
+
+def make_cause(**changes: Any) -> m.RebalanceCaused:
+    fields: dict[str, Any] = {"group": "g", "generation": 1, "cause": "left"}
+    return m.RebalanceCaused(**fields | changes)
+
+
+def test_the_log_has_few_lines_of_a_storm_and_the_events_have_all() -> None:
+    lines, now = list[Event](), Mock(return_value=0)
+    chronicle = Chronicle(1, now, lines.append)
+    for _ in range(LINES + 7):
+        chronicle.note_rebalance(make_cause(client_id="a\nb", reason="\x1b[2J{x}"))
+    chronicle.note_rebalance(make_cause(cause="expired"))
+    chronicle.note_rebalance(make_cause(group="other\n"))
+    now.return_value = PERIOD_MS
+    chronicle.note_rebalance(make_cause())
+    assert len(lines) == LINES + 3 and "7 of the same cause" in lines[-1].text
+    assert all(line.text.isprintable() for line in lines)
+    assert len(chronicle.events(m.ListEvents(rebalances=True, group="g"))) == LINES + 9
+    assert not chronicle.events(m.ListEvents(), own=True), "an older node would show them without a check"
+
+
+def test_a_restricted_user_learns_no_topic_from_a_rebalance() -> None:
+    monitor = Mock(chronicle=Chronicle(1, lambda: 0, Mock()), peers=Mock(others=list))
+    for topics in (["open"], ["open", "wages"], None):
+        monitor.chronicle.note_rebalance(make_cause(topics=topics, reason="revoking wages-0"))
+    rights = Mock(allows=lambda operation, kind, name="": name in ("g", "open"))
+    (event,), _ = asyncio.run(list_events(monitor, rights, m.ListEvents()))
+    assert "wages" not in repr(event)
+    assert asyncio.run(list_events(monitor, rights, m.ListEvents(match="wages"))) == ([], [])
+    assert len((asyncio.run(list_events(monitor, EVERYTHING, m.ListEvents(match="wages"))))[0]) == 3
