@@ -99,7 +99,9 @@ class Subscriber(Generic[K, V]):
         self._readers = Readers(cluster)
         self._group: str | None = taken.get("group_id")
         self._until_end = taken.get("until") == "end"
-        self._reset = taken.setdefault("auto_offset_reset", "earliest" if self._until_end else "latest")
+        if self._until_end:
+            taken.setdefault("auto_offset_reset", "earliest")
+        self._reset = taken.get("auto_offset_reset", "latest")
         self._at_end = False
         self.max_records: int = taken.get("max_poll_records", 500)
         fetch = {name: value for name, value in taken.items() if name in FetchSettings.__annotations__}

@@ -80,7 +80,8 @@ class Consumer(Generic[K, V]):
     If a position is no longer valid, the consumer logs a warning. With ``auto_offset_reset="none"`` it raises
     OffsetOutOfRangeError until the program seeks. Otherwise it resumes:
 
-    - from the start or the end, if the log no longer has the offset;
+    - from the oldest record, if retention has deleted the offset, unless you have set "latest";
+    - where ``auto_offset_reset`` says, if the offset is beyond the log's end;
     - from the first offset that differs, if an unclean election has lost records that were read (KIP-320);
     - from the start, if the topic was deleted and recreated.
 

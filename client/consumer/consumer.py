@@ -63,15 +63,16 @@ class Consumer:
         fetch_max_bytes: int = 8 * 1024 * 1024,
         max_partition_fetch_bytes: int = 1024 * 1024,
         buffer_bytes: int = 32 * 1024 * 1024,
-        auto_offset_reset: str = "latest",
+        auto_offset_reset: str | None = None,
         isolation_level: str = "read_uncommitted",
         client_rack: str = "",
     ) -> None:
         """Sizes are in bytes, times in milliseconds.
 
         ``auto_offset_reset`` says where to continue if the position is no longer in the log: "earliest", "latest" or
-        "none" (raise an error). ``isolation_level="read_committed"`` leaves out records of aborted and unfinished
-        transactions. With ``client_rack``, a leader may send the consumer to a follower in that rack.
+        "none" (raise an error). By default that is the oldest record if retention has deleted the position, and else
+        the end. ``isolation_level="read_committed"`` leaves out records of aborted and unfinished transactions. With
+        ``client_rack``, a leader may send the consumer to a follower in that rack.
         """
         self._cluster = cluster
         self._purpose = cluster.own_purpose("fetch")

@@ -22,11 +22,13 @@ Find = Callable[[str, Iterable[int], int], Awaitable[dict[int, int]]]
 class Resets:
     """Resets positions by ``auto_offset_reset``. With "none" the position gets an error, which lasts until a seek.
 
+    Without a policy, a position that retention has overtaken goes to the oldest record, and any other to the end.
+
     ``ready`` maps each such position to its replacement. The consumer replaces a position only after the program has
     finished the records handed out before.
     """
 
-    def __init__(self, cluster: Cluster, policy: str, find: Find) -> None:
+    def __init__(self, cluster: Cluster, policy: str | None, find: Find) -> None:
         self._cluster = cluster
         self._policy = policy
         self._find = find
@@ -109,6 +111,9 @@ class Resets:
         if self._policy == "none":
             position.error = OffsetOutOfRangeError(reason)
             return
+        # Retention also deletes what a leader knows of old epochs.
+        if end < 0 and await self._skip_deleted(position, read - 1):
+            return
         offset = end if end >= 0 else await self._by_policy(tp)
         anew = Position(tp, offset, _sooner(position.stop_at, offset))
         if end >= 0:
@@ -123,10 +128,29 @@ class Resets:
         if self._policy == "none":
             position.error = error
             return
+        if await self._skip_deleted(position, position.next_fetch):
+            return
         offset = await self._by_policy(position.tp)
         stop_at = position.stop_at if self._policy == "earliest" else _sooner(position.stop_at, offset)
         reason = f"{_name(position.tp)}: offset {position.next_fetch} does not exist"
         self._move(position, Position(position.tp, offset, stop_at), reason)
+
+    async def _skip_deleted(self, position: Position, needed: int) -> bool:
+        """Resets the position if the log begins after the offset ``needed``. Returns whether it does."""
+        tp, stop_at = position.tp, position.stop_at
+        offset = first = (await self._find(tp.topic, [tp.partition], EARLIEST))[tp.partition]
+        if first <= needed:
+            return False
+        if self._policy == "latest":
+            offset = await self._by_policy(tp)
+            stop_at = _sooner(stop_at, offset)
+        missed = offset - position.next_fetch
+        reason = (
+            f"{_name(tp)}: retention or a trim has deleted the records before offset {first}, so the consumer misses "
+            f"{missed} offset{'' if missed == 1 else 's'} from {position.next_fetch} on"
+        )
+        self._move(position, Position(tp, offset, stop_at), reason)
+        return True
 
     async def _by_policy(self, tp: TopicPartition) -> int:
         where = EARLIEST if self._policy == "earliest" else LATEST

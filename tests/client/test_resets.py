@@ -349,3 +349,38 @@ def test_a_topic_that_comes_after_its_group_is_read_from_its_start(
             assert await take(records, 1) == [b"before anybody has seen it"]
 
     run(work())
+
+
+@pytest.mark.parametrize("knows_epoch", [True, False])
+@pytest.mark.parametrize(
+    ("settings", "goes_on_at"),
+    [({}, 3), ({"until": "end"}, 3), ({"auto_offset_reset": "earliest"}, 3), ({"auto_offset_reset": "latest"}, 5)],
+)
+def test_a_group_that_retention_has_overtaken_goes_on_at_the_oldest_record_unless_told_otherwise(
+    settings: dict[str, Any], goes_on_at: int, knows_epoch: bool, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def work() -> None:
+        cluster = cluster_of([b"0", b"1", b"2"], [b"3", b"4"])
+        cluster.committed, cluster.starts = {A0: 1}, {A0: 3}
+        cluster.committed_epochs = {A0: cluster.epoch if knows_epoch else cluster.epoch - 1}
+        async with Subscriber(cluster, typed(["a"]), group_id="g", **settings) as records:
+            taking = asyncio.create_task(take(records, 1))
+            await until(lambda: f"misses {goes_on_at - 1} offsets from 1 on" in caplog.text)
+            cluster.write("a", 0, [b"5"])
+            assert await taking == [b"%d" % goes_on_at]
+
+    run(work())
+
+
+@pytest.mark.parametrize("committed", [{}, {A0: 9}])
+def test_a_new_group_and_one_beyond_the_end_go_to_the_end_by_default(committed: dict[TopicPartition, int]) -> None:
+    async def work() -> None:
+        cluster = cluster_of([b"0"], [b"1"])
+        cluster.committed, cluster.starts = dict(committed), {A0: 1}
+        async with Subscriber(cluster, typed(["a"]), group_id="g") as records:
+            taking = asyncio.create_task(take(records, 1))
+            await until(lambda: [position.next_record for position in records.reader.positions] == [2])
+            cluster.write("a", 0, [b"2"])
+            assert await taking == [b"2"]
+
+    run(work())

@@ -297,7 +297,7 @@ async def _print_as_member(
         cluster,
         typed(topics),
         group_id=group,
-        auto_offset_reset="earliest" if start.kind == "start" else "latest",
+        config={"auto_offset_reset": "earliest"} if start.kind == "start" else None,
         isolation_level=isolation,
         client_rack=rack,
     ) as member:

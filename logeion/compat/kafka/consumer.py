@@ -128,6 +128,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             checked(StandaloneConsumerSettings, settings)
             self._background, self._cluster = own_cluster(settings)
         settings.pop("request_timeout_ms", None)
+        if settings.get("auto_offset_reset") is None:
+            settings["auto_offset_reset"] = "latest"  # kafka-python also skips to the end after retention
         self._settings = settings
         self._group: str | None = settings.get("group_id")
         self._auto_commit = settings.get("enable_auto_commit", True) and self._group is not None
@@ -235,7 +237,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             elif tp in committed:
                 found[tp], epochs[tp] = committed[tp].offset, committed[tp].leader_epoch
             else:
-                reset = self._settings.get("auto_offset_reset", "latest")
+                reset = self._settings["auto_offset_reset"]
                 if reset == "none":
                     raise OffsetOutOfRangeError(f"no position is committed for {tp}, and auto_offset_reset is none")
                 await self._cluster.topic(tp.topic)
