@@ -63,6 +63,7 @@ class TransactionShell(StateLogShell):
         await self.replay(end, newest.__setitem__)
         self.machine = TransactionMachine(self.config.transactions, end, self._epoch)
         effects = await Line(self.system.pacer, self.loop).run(self._load(newest))
+        self.machine.expiry_delay.begin(self.loop.time())
         self.listen(transactions_socket(spec.topic_id, spec.partition))
         self._carry_out(effects)
         self.after(IDLE_TICK_S, self._wake)
@@ -110,7 +111,9 @@ class TransactionShell(StateLogShell):
 
         A stall extends no timeout beyond the next tick, because consumers wait for each open transaction.
         """
-        now_ms = self.system.now_ms() - int((self.loop.time() - planned) * 1000)
+        mono, now_ms = self.loop.time(), self.system.now_ms()
+        self._carry_out(self.machine.read_clocks(mono, now_ms))
+        now_ms -= int((mono - planned) * 1000)
         self._carry_out(self.machine.elapsed(now_ms))
         self._flush()
         self._ticking = False

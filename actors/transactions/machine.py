@@ -13,6 +13,7 @@ from collections.abc import Hashable
 from itertools import islice
 from typing import NamedTuple
 
+from msgspec.structs import replace
 from sortedcontainers import SortedList
 
 from logeion.wire.errors import (
@@ -24,6 +25,7 @@ from logeion.wire.errors import (
 )
 
 from .. import messages as m
+from ..rules.expiry_delay import ExpiryDelay
 from ..rules.transactions_topic import STATE_NAMES
 from ..settings.sections import TransactionsSection
 from . import states
@@ -36,6 +38,8 @@ IDS_LIMIT = "transactions.ids_max"
 PAGE = 400
 # Ids that expire in one step, and transactions that time out in one step.
 EXPIRING = 100
+# A start may lie this far in the future, because the clocks of nodes differ a little.
+AHEAD_MS = 1_000
 
 
 class Answer(NamedTuple):
@@ -95,6 +99,10 @@ class TransactionMachine:
         # The time-outs of ongoing transactions, and the expiry of ids without a transaction, the earliest first.
         self._timeouts: SortedList[_Deadline] = SortedList()
         self._expiries: SortedList[_Deadline] = SortedList()
+        self.expiry_delay: ExpiryDelay = ExpiryDelay(settings.id_expiration_ms)
+        self._may_expire = True
+        # No ongoing transaction has a later start.
+        self._latest_start_ms = 0
         self._parked: dict[str, list[_Parked]] = {}
         # The records that are not committed, each with its id and the effects that wait for it; the newest of each id.
         self._uncommitted: dict[int, tuple[str, list[Effect]]] = {}
@@ -146,6 +154,15 @@ class TransactionMachine:
             self._decide(parked.token, parked.request, now_ms)
         return self._done()
 
+    def read_clocks(self, mono: float, now_ms: int) -> list[Effect]:
+        """Notice a jump of the time of day. A transaction that began in the future gets its timeout from now."""
+        self._may_expire = not self.expiry_delay.read_clocks(mono, now_ms)
+        if self._latest_start_ms > now_ms + AHEAD_MS:
+            self._latest_start_ms = now_ms
+            for name in [name for _, name in self._timeouts if self.transactions[name].started_ms > now_ms]:
+                self._change(name, replace(self.transactions[name], started_ms=now_ms, updated_ms=now_ms))
+        return self._done()
+
     def elapsed(self, now_ms: int) -> list[Effect]:
         """Abort late transactions, refuse requests that have waited too long, and forget unused ids."""
         for name in _due(self._timeouts, now_ms):
@@ -154,7 +171,7 @@ class TransactionMachine:
         for name in [name for name, waiting in self._parked.items() if waiting[0].until_ms <= now_ms]:
             for parked in self._parked.pop(name):
                 self._turn_away(parked)
-        for name in _due(self._expiries, now_ms):
+        for name in _due(self._expiries, now_ms) if self._may_expire else ():
             self._record(name, None)
             self._sorted.remove(name)
             del self.transactions[name], self._expiries[0]
@@ -265,6 +282,7 @@ class TransactionMachine:
             deadlines, due_ms = self._deadline(before)
             deadlines.remove((due_ms, name))
         self.transactions[name] = transaction
+        self._latest_start_ms = max(self._latest_start_ms, transaction.started_ms)
         if transaction.state in PREPARED:
             self._when_durable(name, Mark(name, transaction, self.made))
         else:

@@ -259,3 +259,42 @@ def test_ids_expire_and_transactions_time_out_some_at_a_time_and_the_earliest_fi
         written = [int(effect.transactional_id) for effect in machine.elapsed(2**50) if isinstance(effect, Write)]
         assert written == list(range(done - EXPIRING, done))
     assert not machine.has_deadlines(2**50)
+
+
+YEAR_MS = 365 * 86_400_000
+
+
+def tick(world: World, mono: float, now_ms: int) -> None:
+    world.effects += world.machine.read_clocks(mono, now_ms)
+    world.at(now_ms)
+
+
+@pytest.mark.parametrize("ahead_ms", [5_000, YEAR_MS])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_transaction_that_began_in_the_future_times_out_from_the_correction(ahead_ms: int, restarts: bool) -> None:
+    world = World()
+    world.ask(end(0))
+    world.mark()
+    world.effects += world.machine.handle(None, enlist(0, A), ahead_ms)
+    world.commit()
+    for now_ms in (100, 99 + TIMEOUT_MS, 100 + TIMEOUT_MS):
+        assert world.machine.transactions["x"].state == states.ONGOING
+        if restarts:
+            world.restart()
+        tick(world, now_ms / 1000, now_ms)
+    assert [mark.transaction.state for mark in world.marks] == [states.PREPARE_ABORT]
+
+
+@pytest.mark.parametrize("cause", ["start", "jump"])
+def test_a_start_or_a_jump_of_the_clock_delays_the_expiry_of_ids_by_ten_minutes(cause: str) -> None:
+    world = World()
+    world.ask(end(0))
+    world.mark()
+    if cause == "start":
+        world.machine.expiry_delay.begin(1)
+    else:
+        tick(world, 0, 0)
+    for mono in (1, 600, 601):
+        assert "x" in world.machine.transactions
+        tick(world, mono, YEAR_MS + mono * 1000)
+    assert not world.machine.transactions
