@@ -16,7 +16,7 @@ Sends:
 
 - to the offsets partition: ``OpenWriter`` (fences the group's earlier Coordinators), ``Append``;
 - to the group index: ``ReadGroup``, ``FetchOffsets``, ``DescribeGroup``;
-- to Node: ``GroupChanged``, ``RebalanceCaused``.
+- to Node: ``GroupChanged``, ``RebalanceCaused``, ``OffsetsExpired``.
 
 This file loads the group. ``machine`` decides each request, and ``group_service`` commits the decision before it
 replies. ``classic`` and ``consumer`` explain how a group of each protocol rebalances.
@@ -117,7 +117,7 @@ class CoordinatorShell(StateLogShell):
             grace_s=min(idle_s / 4, CROWDED_GRACE_S) if CROWDED in self.spec.configs else 0.0,
             went_idle=self._went_idle,
             on_state=lambda state: self.tell_node(GroupChanged(group=group, state=state)),
-            on_rebalance=self.tell_node,
+            on_event=self.tell_node,
         )
         service.start(upkeep=UPKEEP in self.spec.configs)
         self.service = service
@@ -138,7 +138,8 @@ class CoordinatorShell(StateLogShell):
             for record, is_pending in unpack(read.records):
                 (pending if is_pending else settled).append(record)
             at, gone = read.next, read.gone
-            machine.keep_until = self.loop.time() + read.keep_s
+            machine.expiry_delay.until = self.loop.time() + read.keep_s
+            machine.surplus_since_ms = read.surplus_since_ms
 
         def restore() -> GroupStore:
             machine.restore(assemble(settled), assemble(pending))
@@ -208,5 +209,5 @@ class CoordinatorShell(StateLogShell):
         if self.listener is not None and self.listener.lanes and self.loop.time() < deadline:
             self.after(0.01, self._exit_when_disconnected, deadline)
             return
-        log.info("%s is idle and ends", self.spec.actor)
+        log.log(logging.DEBUG if UPKEEP in self.spec.configs else logging.INFO, "%s is idle and ends", self.spec.actor)
         self.system.exit(EXIT_IDLE)

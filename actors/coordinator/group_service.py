@@ -45,8 +45,8 @@ class GroupService(Component):
     """One group. ``writer`` has fenced the group's earlier Coordinators.
 
     ``went_idle()`` is called once, when the group needs no process any more. By then requests are refused, so that
-    gateways ask the next Coordinator. ``on_state`` gets each new state of the group, and ``on_rebalance`` each
-    cause of a rebalance.
+    gateways ask the next Coordinator. ``on_state`` gets each new state of the group, and ``on_event`` each
+    cause of a rebalance and each expiry.
 
     ``grace_s`` goes with a short ``idle_s``. The first request may take so much longer to come, and a group that stays
     in use is checked for idleness only so often.
@@ -63,7 +63,7 @@ class GroupService(Component):
         idle_s: float,
         went_idle: Callable[[], None],
         on_state: Callable[[str], None],
-        on_rebalance: Callable[[m.RebalanceCaused], None],
+        on_event: Callable[[m.RebalanceCaused | m.OffsetsExpired], None],
         grace_s: float = 0.0,
     ) -> None:
         super().__init__(system.loop)
@@ -72,7 +72,7 @@ class GroupService(Component):
         self._state = machine.entry().state if machine.exists else "Empty"
         self._system = system
         self._writer, self._index, self._store = writer, index, store
-        self._went_idle, self._on_state, self._on_rebalance = went_idle, on_state, on_rebalance
+        self._went_idle, self._on_state, self._on_event = went_idle, on_state, on_event
         # Only the jobs of this line touch the machine, because a long decision runs in a thread.
         self._deciding = Line(system.pacer, system.loop)
         # Decisions are carried out in their order, large ones in steps. The machine may be ahead meanwhile.
@@ -189,7 +189,9 @@ class GroupService(Component):
     def follow(self, step: Step) -> None:
         """Append the records of this step, and send its answers once they are committed."""
         for cause in step.causes:
-            self._on_rebalance(cause)
+            self._on_event(cause)
+        if step.expired is not None:
+            self._on_event(step.expired)
         if step.records and type(step.records[-1].key) is not OffsetKey:
             self._note_state(written=True)
         self._line.add(self._carry_out(step))

@@ -7,29 +7,33 @@ group (docs/design/groups.md#the-group-index).
 
 from __future__ import annotations
 
-import math
 from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
-
-from sortedcontainers import SortedDict
+from itertools import islice
 
 from logeion.log.steps import Steps, T, aside
 from logeion.wire.batch import BatchHeader
-from logeion.wire.markers import read_marker
+from logeion.wire.markers import read_marker, skip_markers
 from logeion.wire.records import batch_records
 
-from ..messages import FetchOffsets, GroupEntry, GroupPositions, OffsetsFetched, PositionsListed
+from ..messages import FetchOffsets, GroupEntry, GroupPositions, GroupsListed, OffsetsFetched, PositionsListed
+from ..rules.expiry_delay import ExpiryDelay
 from ..settings.sections import GroupsSection
 from ..storage.tail import BATCH_BYTES_MAX
+from .group_table import GroupTable
+from .idle_groups import Summary, Survey, summarise_group
 from .kafka_schemas import usual_commit
-from .machine import OFFSETS_CHECK_MS, GroupMachine
+from .machine import GroupMachine
 from .pending import Pending
-from .records import ClassicValue, GroupKey, MemberKey, OffsetKey, OffsetValue, ShareValue
+from .records import ClassicValue, MemberKey, OffsetKey, OffsetValue, ShareValue
+from .share import SHARE
 from .step import Now
-from .stored import LARGE_GROUP, UNREADABLE, GroupStore, Stored, assemble, checked_key, is_msgpack, keys_of
+from .stored import LARGE_GROUP, UNREADABLE, GroupStore, Stored, assemble, checked_key, keys_of
 
 # Records read for one page of positions.
 PAGE_RECORDS = 2_000
+# Groups in one page of a list, or in one job of a survey. A name has up to 32 KiB, and a message up to 16 MiB.
+PAGE_GROUPS = 400
 
 
 class GroupIndex:
@@ -37,24 +41,24 @@ class GroupIndex:
 
     def __init__(self, settings: GroupsSection) -> None:
         self.settings = settings
-        # Sorted by name, for requests that read all groups page by page.
-        self.groups: dict[str, dict[bytes, Stored]] = SortedDict()
+        self.groups: GroupTable = GroupTable()
         self.kafka_format: bool = False
         """Whether the cluster writes Kafka's format. Then a group with msgpack records needs upkeep."""
-        self.keep_until: float = -math.inf
-        """No position of any group expires before this monotonic time."""
-        # The groups that have, or once had, a record about the whole group.
-        self._heads: set[str] = set()
+        self.expiry_delay: ExpiryDelay = ExpiryDelay(settings.offsets_retention_ms)
+        self.survey: Survey = Survey(settings, 0)
+        """The newest finished survey."""
+        # The summaries of the groups that have not changed since they were summarised.
+        self._summaries: dict[str, Summary] = {}
         self._pending = Pending()
         # The decoded positions of the groups that have not changed since the last listing.
         self._listed: dict[str, GroupPositions] = {}
 
-    def loaded(self, mono: float) -> None:
-        """Delay all expiry by one check interval, as Kafka does, or by the retention if that is shorter.
+    def skip_batches(self, data: memoryview, at: int) -> int:
+        """Where to go on in ``data``, from the batch at ``at``. Markers change nothing while no transaction is open.
 
-        The cluster may have been down for longer than the retention. Its consumers then need time to return.
+        Compaction leaves a day of markers, which may be a million for one processor.
         """
-        self.keep_until = mono + min(OFFSETS_CHECK_MS, self.settings.offsets_retention_ms) / 1000
+        return at if self._pending else skip_markers(data, at)
 
     def take(self, batch: memoryview, header: BatchHeader) -> list[str]:
         """Take over one batch. Returns a message for each record that was skipped.
@@ -84,12 +88,9 @@ class GroupIndex:
         # Nearly every record is a committed offset. Decoding those would double the time of a replay.
         group = usual_commit(record.key, record.value)
         if group is None:
-            key = checked_key(record)
-            group = key.group
-            if type(key) is GroupKey:
-                self._heads.add(group)
-        self._listed.pop(group, None)
-        records = self.groups.setdefault(group, {})
+            group = checked_key(record).group
+        self._forget_decoded(group)
+        records = self.groups.edit(group)
         if producer_id is not None:
             self._pending.add(producer_id, group, record)
             return
@@ -106,15 +107,18 @@ class GroupIndex:
         ended = self._pending.end(producer_id, commit)
         for group, record in ended:
             if record is not None:
-                self.groups[group][record.key] = record
+                self.groups.edit(group)[record.key] = record
         for group in dict(ended):
-            self._listed.pop(group, None)
+            self._forget_decoded(group)
             self._drop_if_empty(group)
+
+    def _forget_decoded(self, group: str) -> None:
+        self._listed.pop(group, None)
+        self._summaries.pop(group, None)
 
     def _drop_if_empty(self, group: str) -> None:
         if not self.groups[group] and group not in self._pending:
-            del self.groups[group]
-            self._heads.discard(group)
+            self.groups.remove(group)
 
     def read(self, group: str) -> list[tuple[Stored, bool]]:
         """The group's records as stored, each with whether it is pending; none if the group does not exist."""
@@ -130,7 +134,7 @@ class GroupIndex:
 
     def _machine(self, group: str, settled: Iterable[Stored], pending: Iterable[Stored]) -> GroupMachine:
         machine = GroupMachine(group, self.settings)
-        machine.keep_until = self.keep_until
+        machine.expiry_delay.until = self.expiry_delay.until
         machine.restore(assemble(settled), assemble(pending))
         return machine
 
@@ -149,31 +153,72 @@ class GroupIndex:
         size = len(self._settled(group)) + len(self._pending.of(group))
         return (yield from aside(read, long=size > LARGE_GROUP))
 
-    def entries(self) -> Steps[list[GroupEntry]]:
-        """A list entry for every group. Only groups that have a record of their own must be decoded for that."""
+    def _summarise(self, group: str) -> Steps[Summary]:
+        if group not in self._summaries:
+            settled, pending = self._settled(group), self._pending.of(group).values()
+            read = partial(summarise_group, GroupMachine(group, self.settings), settled, pending)
+            self._summaries[group] = yield from aside(read, long=len(settled) + len(pending) > LARGE_GROUP)
+        yield None
+        return self._summaries[group]
+
+    def names(self, after: str | None) -> list[str]:
+        """One page of the names that follow ``after``."""
+        return list(islice(self.groups.names_after(after), PAGE_GROUPS))
+
+    def entries(self, after: str | None, now_ms: int) -> Steps[GroupsListed]:
+        """One page of the list of groups: those whose names follow ``after``."""
         found = []
-        for group in self.groups:
-            if group in self._heads:
-                found.append((yield from self.about(group, partial(self.machine, group))).entry())
-            else:
-                found.append(GroupEntry(group=group))
-            yield None
-        return found
+        for group in self.names(after):
+            summary = yield from self._summarise(group)
+            traits = summary.traits
+            entry = GroupEntry(
+                group=group,
+                group_type=traits.group_type,
+                state=traits.state,
+                protocol_type=traits.protocol_type,
+                idle=summary.is_idle(now_ms),
+            )
+            found.append(entry)
+        return GroupsListed(groups=found, more=len(found) == PAGE_GROUPS)
+
+    def add_to_survey(self, survey: Survey, groups: Iterable[str]) -> Steps[None]:
+        """Count those of the groups that still exist, and compress those without members."""
+        for group in groups:
+            if group in self.groups:
+                summary = yield from self._summarise(group)
+                survey.add(group, summary)
+                if not summary.in_use:
+                    self.groups.compress(group)
+
+    def _is_among(self, group: str, chosen: Mapping[str, Summary]) -> bool:
+        """Whether the survey has chosen the group, and the group has not changed since."""
+        return group in chosen and chosen[group] is self._summaries.get(group)
+
+    def surplus_since_ms(self, group: str, now_ms: int) -> int | None:
+        """The time of the group's last use, if the group must go because of ``groups.idle_max``."""
+        if self._is_among(group, self.survey.surplus) and self._summaries[group].is_idle(now_ms):
+            return self._summaries[group].used_ms
+        return None
 
     def positions(self, after: str | None) -> Steps[PositionsListed]:
         """One page of committed positions: those of the groups whose names follow ``after``, sorted by name."""
-        assert isinstance(self.groups, SortedDict)
         found: list[GroupPositions] = []
-        records = 0
-        for group in self.groups.irange(after, inclusive=(False, False)):
+        records = left_out = 0
+        for group in self.groups.names_after(after):
+            if self._is_among(group, self.survey.unlisted):
+                self._listed.pop(group, None)
+                left_out += 1
+                if not left_out % PAGE_GROUPS:
+                    yield None
+                continue
             if records >= PAGE_RECORDS:
-                return PositionsListed(groups=found, more=True)
+                return PositionsListed(groups=found, more=True, left_out=left_out)
             if group not in self._listed:
                 self._listed[group] = yield from self.about(group, partial(self._positions, group))
                 yield None
             found.append(self._listed[group])
-            records += len(self.groups[group])
-        return PositionsListed(groups=found)
+            records += max(1, found[-1].members + sum(map(len, found[-1].topics.values())))
+        return PositionsListed(groups=found, left_out=left_out)
 
     def _positions(self, group: str) -> GroupPositions:
         members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
@@ -193,14 +238,26 @@ class GroupIndex:
         """The topics in which the group has positions, but which are not among the ``existing``."""
         return sorted(self.machine(group).offsets.topic_ids.difference(existing))
 
-    def due(self, group: str, existing: Collection[str] | Mapping[str, object], now: Now) -> bool:
-        """Whether the group's Coordinator has something to do that no client will ask it for.
+    def find_due(self, groups: Iterable[str], existing: Collection[str], now: Now) -> Steps[list[str]]:
+        """Those of the groups whose Coordinator has something to do that no client will ask it for.
 
-        That is retention, positions in deleted topics, msgpack records to rewrite, and members that may be dead.
+        That is expiry, positions in deleted topics, msgpack records to rewrite, and members that may be dead.
         """
-        records = self._settled(group)
-        if self.kafka_format and any(is_msgpack(record.key) for record in records) and GroupStore(records).migrate():
-            return True
-        machine = self.machine(group)
-        gone = any(topic_id not in existing for topic_id in machine.offsets.topic_ids)
-        return not machine.idle or gone or bool(machine.expire(now).records)
+        found = []
+        may_expire = not self.expiry_delay.read_clocks(now.mono, now.wall_ms)
+        for group in filter(self.groups.__contains__, groups):
+            summary = yield from self._summarise(group)
+            traits = summary.traits
+            due = traits.has_members or any(topic_id not in existing for topic_id in traits.topic_ids)
+            due |= may_expire and self.surplus_since_ms(group, now.wall_ms) is not None
+            is_old = may_expire and summary.oldest_ms <= now.wall_ms - self.settings.offsets_retention_ms
+            may_end = traits.group_type != SHARE and (is_old or not traits.offsets)
+            if not due and (may_end or (self.kafka_format and traits.has_msgpack)):
+                due = yield from self.about(group, partial(self._would_write, group, now))
+            if due:
+                found.append(group)
+        return found
+
+    def _would_write(self, group: str, now: Now) -> bool:
+        migrates = self.kafka_format and GroupStore(self._settled(group)).migrate()
+        return bool(migrates or self.machine(group).expire(now).records)

@@ -208,6 +208,13 @@ def usual_commit(key: bytes, value: bytes | None) -> str | None:
     return key[4:end].decode() if whole else None
 
 
+def usual_commit_time(key: bytes, value: bytes | None) -> int | None:
+    """The time of the commit, if this readable record is a committed offset without metadata."""
+    if value is None or not key.startswith(b"\0\1") or not _USUAL_COMMIT.fullmatch(value):
+        return None
+    return int.from_bytes(value[-8:], signed=True)
+
+
 def read_key(key: bytes) -> tuple[Kind, AnyKey]:
     """The record's type and its key. Raises ``WireError``."""
     kind = _BY_NUMBER.get(key[:2])

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from logeion.wire import errors
 
 from .. import messages as m
+from ..rules.expiry_delay import ExpiryDelay
 from ..rules.topic_patterns import Patterns
 from ..settings.group_settings import settings_for
 from ..settings.sections import GroupsSection
@@ -76,8 +77,9 @@ class GroupMachine:
         """How many partitions the cluster has."""
         self.migrates: bool = False
         """Whether a group with members may change its protocol: all nodes that may coordinate it must support that."""
-        self.keep_until: float = -math.inf
-        """No position expires before this monotonic time. ``GroupIndex.loaded`` says why."""
+        self.expiry_delay: ExpiryDelay = ExpiryDelay(settings.offsets_retention_ms)
+        self.surplus_since_ms: int | None = None
+        """The group's last use, if the group must go because of ``groups.idle_max``."""
         self._check_at = math.inf
         self._patterns = Patterns()
 
@@ -180,7 +182,9 @@ class GroupMachine:
             self._downgrade_if_only_classic(now, step)
         if now.mono >= self._check_at:
             self._check_at = now.mono + OFFSETS_CHECK_MS / 1000
-            step.records += self.expire(now).records
+            expiry = self.expire(now)
+            step.records += expiry.records
+            step.expired = expiry.expired
         return step
 
     def expire(self, now: Now) -> Step:
@@ -196,12 +200,24 @@ class GroupMachine:
             idle_since = group.empty_since_ms
         else:
             subscribed = group.subscribed()
-        if now.mono >= self.keep_until:
+        if not self.expiry_delay.read_clocks(now.mono, now.wall_ms):
             expired = self.offsets.expired(now, idle_since_ms=idle_since, subscribed=subscribed)
+            cause = f"they were unused for longer than groups.offsets_retention_ms={self.settings.offsets_retention_ms}"
+            if self._is_surplus(idle_since):
+                expired, cause = list(self.offsets.committed), "there are more idle groups than groups.idle_max allows"
+            if expired:
+                step.expired = m.OffsetsExpired(group=self.group, offsets=len(expired), cause=cause)
             step.records += self.offsets.drop(expired)
         if group is not None and self.idle and not self.offsets:
             self._write_tombstones(step)
         return step
+
+    def _is_surplus(self, idle_since_ms: int | None) -> bool:
+        """Whether the index has chosen this group to go, and nobody has used the group since."""
+        if self.surplus_since_ms is None or idle_since_ms is None or self.offsets.in_doubt:
+            return False
+        commits = (value.commit_time_ms for value in self.offsets.committed.values())
+        return max([idle_since_ms, *commits]) == self.surplus_since_ms
 
     def topics_gone(self, topic_ids: Collection[str]) -> Step:
         """Drop the positions in these topics, which were deleted."""
@@ -281,6 +297,7 @@ class GroupMachine:
 
     def loaded(self, now: Now) -> None:
         """Start the clocks, now that the log is read to its end."""
+        self.expiry_delay.read_clocks(now.mono, now.wall_ms)
         self._check_at = now.mono + OFFSETS_CHECK_MS / 1000
         if self.membership is not None:
             self.membership.loaded(now)

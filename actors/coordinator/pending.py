@@ -25,6 +25,9 @@ class Pending:
         # By producer id: the keys that its open transaction wrote, each with its group.
         self._keys: dict[int, dict[bytes, str]] = {}
 
+    def __bool__(self) -> bool:
+        return bool(self._keys)
+
     def __contains__(self, group: str) -> bool:
         return group in self._writes
 

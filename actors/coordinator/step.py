@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from ..messages import InTransaction, Message, RebalanceCaused
+from ..messages import InTransaction, Message, OffsetsExpired, RebalanceCaused
 from .records import GroupRecord
 
 Token = int
@@ -41,6 +41,7 @@ class Step(msgspec.Struct):
     replies: list[tuple[Token, Message]] = []
     pending: PendingRecords | None = None
     causes: list[RebalanceCaused] = []
+    expired: OffsetsExpired | None = None
 
     def reply(self, token: Token, message: Message) -> None:
         self.replies.append((token, message))

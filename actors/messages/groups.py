@@ -327,7 +327,9 @@ class OffsetsDeleted(Message, frozen=True, kw_only=True):
 
 
 class ListGroups(Message, frozen=True, kw_only=True):
-    """Gateway to a group index or a Coordinator: list the groups that you know."""
+    """Gateway to a group index or a Coordinator: list the groups that you know, behind the name ``after``."""
+
+    after: str | None = None
 
 
 class GroupEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
@@ -337,12 +339,14 @@ class GroupEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     group_type: str = "classic"
     state: str = "Empty"
     protocol_type: str = ""
+    idle: bool = False
 
 
 class GroupsListed(Message, frozen=True, kw_only=True):
     """A group index to Gateway: the groups that have records. A Coordinator to Gateway: its own, if it exists."""
 
     groups: list[GroupEntry]
+    more: bool = False
 
 
 # Coordinator and its offsets partition
@@ -379,12 +383,14 @@ class GroupRead(Message, frozen=True, kw_only=True):
 
     ``next`` is the ``at`` of the next request, -1 if there are no more records. ``gone`` are the ids of deleted topics
     for which the group still has committed offsets. No offset may expire in the next ``keep_s`` seconds.
+    With ``surplus_since_ms`` the group exceeds ``groups.idle_max``, and must go if that is still its last use.
     """
 
     records: bytes
     next: int = -1
     gone: list[str] = []
     keep_s: float = 0.0
+    surplus_since_ms: int | None = None
 
 
 class UseKafkaFormat(Message, frozen=True, kw_only=True):

@@ -52,6 +52,14 @@ class GroupChanged(Message, frozen=True, kw_only=True):
     state: str
 
 
+class OffsetsExpired(Message, frozen=True, kw_only=True):
+    """Coordinator to Node: this number of the group's committed offsets is being deleted."""
+
+    group: str
+    offsets: int
+    cause: str
+
+
 class SearchLog(Message, frozen=True, kw_only=True):
     """Node to the Node of a partition's leader: search the committed records, from ``time_ms`` on if that is given."""
 
@@ -86,5 +94,13 @@ class LimitsDescribed(Message, frozen=True, kw_only=True):
 
 
 AnyMonitorMessage = (
-    ListEvents | EventsListed | GroupChanged | SearchLog | LogSearched | LimitReached | DescribeLimits | LimitsDescribed
+    ListEvents
+    | EventsListed
+    | GroupChanged
+    | OffsetsExpired
+    | SearchLog
+    | LogSearched
+    | LimitReached
+    | DescribeLimits
+    | LimitsDescribed
 )

@@ -53,10 +53,14 @@ class GroupPositions(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class PositionsListed(Message, frozen=True, kw_only=True):
-    """A group index to Node: the committed offsets of some groups; ``more``: other groups follow in the next answer."""
+    """A group index to Node: the committed offsets of some groups; ``more``: other groups follow in the next answer.
+
+    ``left_out`` counts the unused groups that this answer has passed over (docs/design/groups.md#idle-groups).
+    """
 
     groups: list[GroupPositions]
     more: bool = False
+    left_out: int = 0
 
 
 class DescribeLogs(Message, frozen=True, kw_only=True):

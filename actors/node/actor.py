@@ -348,7 +348,7 @@ class NodeShell(Shell):
                 log.log(usual if wanted else logging.WARNING, "killing %s: %s", what.actor, what.reason)
             lane.tell(stop_actor(what))
             return
-        level = logging.INFO if what.restarts else usual
+        level = logging.INFO if what.restarts else logging.DEBUG if m.UPKEEP in what.configs else usual
         log.log(
             level, "starting %s epoch=%s incarnation=%d in %s", what.actor, what.epoch, what.incarnation, order.worker
         )
@@ -427,6 +427,10 @@ class NodeShell(Shell):
     @handles(m.RebalanceCaused)
     def _on_rebalance(self, lane: Lane, request: int, message: m.RebalanceCaused) -> None:
         self.monitor.chronicle.note_rebalance(message)
+
+    @handles(m.OffsetsExpired)
+    def _on_offsets_expired(self, lane: Lane, request: int, message: m.OffsetsExpired) -> None:
+        self.monitor.chronicle.note_expiry(message)
 
     @handles(m.DescribeSyncs)
     async def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:

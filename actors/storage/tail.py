@@ -35,6 +35,8 @@ class Tail:
 
     A reader that needs markers or record headers gives ``on_batch(batch, header)`` instead. A large batch comes in
     parts. The calls are jobs of ``line``, so no other job of that line sees half a batch.
+
+    ``skip_batches(data, at)`` may pass over batches that the reader does not need. It returns the position of a batch.
     """
 
     def __init__(
@@ -46,6 +48,7 @@ class Tail:
         line: Line,
         on_record: Callable[[bytes, bytes | None], None] | None = None,
         on_batch: Callable[[memoryview, BatchHeader], None] | None = None,
+        skip_batches: Callable[[memoryview, int], int] = lambda data, at: at,
         suspicion: Suspicion,
     ) -> None:
         # The next offset to read. It only grows, and all records below it are committed.
@@ -57,6 +60,7 @@ class Tail:
         self._line = line
         self._on_record = on_record
         self._on_batch = on_batch or self._each_record
+        self._skip_batches = skip_batches
         self._suspicion = suspicion
         # One reader at a time. A reader that had to wait finds most of its records read already.
         self._reading = asyncio.Lock()
@@ -146,12 +150,15 @@ class Tail:
             await asyncio.sleep(0)
 
     def _take(self, data: memoryview) -> Steps[None]:
-        for at, header in iter_headers(data):
+        at = 0
+        while found := next(iter_headers(data, self._skip_batches(data, at)), None):
+            at, header = found
             if header.last_offset >= self.read_to:
                 for part in parts(data[at : at + header.size], header):
                     self._on_batch(*part)
                     yield None
             self.read_to = max(self.read_to, header.next_offset)
+            at += header.size
 
     def _each_record(self, batch: memoryview, header: BatchHeader) -> None:
         if self._on_record is not None and not header.is_control:

@@ -16,6 +16,8 @@ from ..positions import TopicPartition
 from .base import AdminBase
 
 DESCRIBE_GROUPS, LIST_GROUPS, DELETE_GROUPS, CONSUMER_GROUP_DESCRIBE = 15, 16, 42, 69
+# The most idle groups in an overview.
+IDLE_SHOWN = 100
 
 
 class GroupListing(msgspec.Struct, frozen=True):
@@ -29,6 +31,14 @@ class GroupListing(msgspec.Struct, frozen=True):
     """Kafka's name of the state, such as "Stable" or "Empty"."""
     protocol_type: str
     """What the members are, such as "consumer" or "connect"."""
+    idle: bool = False
+    """Whether the group has had no member and no commit for over seven days. Only Logeion tells that."""
+
+
+def without_many_idle(groups: list[GroupListing]) -> list[GroupListing]:
+    """The groups that an overview shows: the idle ones only if they are few."""
+    used = [group for group in groups if not group.idle]
+    return used if len(groups) - len(used) > IDLE_SHOWN else groups
 
 
 class GroupMember(msgspec.Struct, frozen=True):
@@ -71,16 +81,18 @@ class Groups(AdminBase):
 
         async def ask() -> list[GroupListing]:
             await self._cluster.refresh(())
-            found = {}
+            found, request = {}, apis.ListGroupsRequest(include_idle=True)
             for node in self._cluster.metadata.brokers:
-                answer = cast(
-                    apis.ListGroupsResponse, await self._cluster.call(LIST_GROUPS, apis.ListGroupsRequest(), node=node)
-                )
+                answer = cast(apis.ListGroupsResponse, await self._cluster.call(LIST_GROUPS, request, node=node))
                 if answer.error_code:
                     raise for_code(answer.error_code)(f"the groups of broker {node}")
                 for listed in answer.groups:
                     found[listed.group_id] = GroupListing(
-                        listed.group_id, listed.group_type or "classic", listed.group_state, listed.protocol_type
+                        listed.group_id,
+                        listed.group_type or "classic",
+                        listed.group_state,
+                        listed.protocol_type,
+                        listed.idle,
                     )
             return [found[group] for group in sorted(found)]
 

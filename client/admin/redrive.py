@@ -17,6 +17,7 @@ import msgspec
 
 from logeion.wire.batch import BatchHeader, verify_crc
 from logeion.wire.errors import LogeionError, OffsetOutOfRangeError, TopicAuthorizationFailedError
+from logeion.wire.receipts import REDRIVE_PREFIX
 from logeion.wire.records import Record, batch_records
 
 from ..consumer.consumer import EARLIEST, LATEST, Consumer
@@ -64,7 +65,7 @@ class Letter:
 
 def progress_group(queue: str) -> str:
     """The consumer group that remembers how far the queue's dead letters were sent back."""
-    return f"logeion-redrive-{queue}"
+    return REDRIVE_PREFIX + queue
 
 
 def unpacked(batch: memoryview, header: BatchHeader) -> list[Record]:

@@ -6,6 +6,7 @@ coordinator epoch (i32).
 
 from __future__ import annotations
 
+import re
 import struct
 from typing import NamedTuple
 
@@ -17,6 +18,12 @@ ABORT, COMMIT = 0, 1
 
 _KEY = struct.Struct(">hh")
 _VALUE = struct.Struct(">hi")
+# A control batch with the length of a marker: offset, length, leader epoch, magic, CRC, attributes, the rest.
+# Compaction's delete horizon makes the record's timestamp up to nine bytes longer.
+_MARKER = rb".{8}\0\0\0(?=.{5}\x02.{5}[\x30\x38\x70\x78])(?:%b)" % b"|".join(
+    rb"%c.{%d}" % (length, length) for length in range(66, 76)
+)
+_MARKERS = re.compile(b"(%b){1,2000}" % _MARKER, re.DOTALL)
 
 
 class Marker(NamedTuple):
@@ -49,3 +56,12 @@ def read_marker(batch: Bytes, header: BatchHeader) -> Marker | None:
         return Marker(kind == COMMIT, _VALUE.unpack_from(record.value or b"")[1])
     except struct.error:
         raise CorruptMessageError(f"the control record at offset {header.base_offset} is cut short") from None
+
+
+def skip_markers(data: Bytes, at: int) -> int:
+    """The position of the last marker of the run that begins at ``at``; without a marker there, ``at``.
+
+    The caller reads that last one, and so learns the offset. A run has at most 2,000 markers.
+    """
+    run = _MARKERS.match(data, at)
+    return at if run is None else run.start(1)

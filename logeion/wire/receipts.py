@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import re
 
+# The group of a redrive remembers the dead letters that were sent back.
+REDRIVE_PREFIX = "logeion-redrive-"
 _PREFIX = "logeion-produce-"
 _NAME = re.compile(_PREFIX + "[0-9a-f]{32}")
 

@@ -96,6 +96,7 @@ async def list_groups(groups: Groups, exchange: Exchange, request: apis.ListGrou
                 protocol_type=group.protocol_type,
                 group_state=group.state,
                 group_type=group.group_type,
+                idle=group.idle and request.include_idle,
             )
             async for group in paced(sorted(entries, key=lambda entry: entry.group))
             if (not states or group.state.lower() in states) and (not types or group.group_type in types)

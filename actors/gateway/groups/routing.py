@@ -304,8 +304,11 @@ class Groups(CoordinatorTopic):
         ]
         entries: dict[str, m.GroupEntry] = {}
         for key in keys:
-            listed = await self.ask_index(key, message, m.GroupsListed, deadline)
-            entries.update((entry.group, entry) for entry in listed.groups)
+            page: m.ListGroups | None = message
+            while page is not None:
+                listed = await self.ask_index(key, page, m.GroupsListed, deadline)
+                entries.update((entry.group, entry) for entry in listed.groups)
+                page = m.ListGroups(after=listed.groups[-1].group) if listed.more else None
 
         async def ask_one(group: str) -> None:
             if (lane := await self._lane(self._serving(group))) is None:

@@ -6,7 +6,7 @@ Every node sees the changes of the metadata log. Only an actor's own node sees t
 from __future__ import annotations
 
 import bisect
-from collections import Counter, defaultdict
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable
 from typing import get_args
 
@@ -34,6 +34,8 @@ ACT_MAX = 2_000
 OWN = ("actor.", "group.", "replica.", ACTS)
 # The upper bounds of the histogram of gaps, in seconds.
 GAPS = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0)
+# The most expiries of groups that are logged in a minute.
+EXPIRY_LINES = 100
 FAILED_MAX = 20_000
 _PACKS = msgspec.msgpack.Decoder(list[tuple[int, tuple[int, Event]]])
 _LEVELS: tuple[Level, ...] = get_args(Level)
@@ -52,6 +54,9 @@ class Chronicle:
         self._node, self._now_ms, self._write = node, now_ms, write
         self._kept: dict[str, Recent[tuple[int, Event]]] = defaultdict(lambda: Recent(KEPT, _PACKS))
         self._number = 0
+        self._expiry_minute = self._expiries_in_minute = 0
+        # The groups whose expiry has just been noted. Their end needs no further line.
+        self._expired: deque[str] = deque(maxlen=64)
         self._rebalance_lines = LineLimit()
         # The nodes that are not fenced, and their broker epochs.
         self._inside: dict[int, int] = {}
@@ -251,8 +256,21 @@ class Chronicle:
         if line := self._rebalance_lines.admit(event):
             self._write(line)
 
+    def note_expiry(self, expiry: m.OffsetsExpired) -> None:
+        """Committed offsets of a group have expired."""
+        text = f"the offsets of group {expiry.group!r} have expired ({expiry.offsets:,}): {expiry.cause}"
+        event = self._note("warning", "group.expired", text, False, group=expiry.group, offsets=expiry.offsets)
+        self._expired.append(expiry.group)
+        minute = event.at_ms // 60_000
+        self._expiries_in_minute = self._expiries_in_minute + 1 if minute == self._expiry_minute else 1
+        self._expiry_minute = minute
+        if self._expiries_in_minute < EXPIRY_LINES:
+            self._write(event)
+        elif self._expiries_in_minute == EXPIRY_LINES:
+            self._write(msgspec.structs.replace(event, text=f"{text}. Further expiries of this minute are not logged"))
+
     def group(self, change: m.GroupChanged) -> None:
         """A group has a new state."""
-        self._note(
-            "info", "group.state", f"group {change.group} is {change.state}", group=change.group, state=change.state
-        )
+        group, state = change.group, change.state
+        logged = state != "Dead" or group not in self._expired
+        self._note("info", "group.state", f"group {group} is {state}", logged, group=group, state=state)

@@ -40,26 +40,34 @@ def group() -> None:
 
 
 @group.command()
+@click.option("--all", "show_all", is_flag=True, help="Also show the idle groups if there are many.")
 @output_option
 @connection_options
-def ls(output: str, bootstrap: str, timeout_s: float) -> None:
-    """List the groups."""
+def ls(show_all: bool, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List the groups.
+
+    A group is idle after seven days without a member or a commit. If over 100 are idle, the table leaves them out.
+    JSON always has all groups, and marks the idle ones.
+    """
+    from logeion.client.admin.groups import Groups, without_many_idle
 
     async def work(cluster: Cluster) -> list[GroupListing]:
-        from logeion.client.admin.groups import Groups
-
         return await Groups(cluster).groups()
 
-    shown = run_client(bootstrap, timeout_s, work)
+    groups = run_client(bootstrap, timeout_s, work)
     if output == "json":
         print_json(
             [
                 {"group": group.group, "kind": group.kind, "state": group.state, "protocol_type": group.protocol_type}
-                for group in shown
+                | ({"idle": True} if group.idle else {})
+                for group in groups
             ]
         )
         return
+    shown = groups if show_all else without_many_idle(groups)
     print_table(["group", "kind", "state"], [(group.group, group.kind, group.state) for group in shown])
+    if left_out := len(groups) - len(shown):
+        note(f"{count(left_out, 'idle group')} are not shown: add --all")
 
 
 def _as_object(info: GroupInfo, rows: list[Row]) -> dict[str, object]:

@@ -15,6 +15,7 @@ COMPARED = (
     "topics.replication_factor",
     "groups.offsets_replication_factor",
     "groups.offsets_retention_ms",
+    "groups.idle_max",
     "transactions.state_replication_factor",
     "transactions.state_min_isr",
     "tiering.url",

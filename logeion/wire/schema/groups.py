@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from ..fields import Bool, Bytes, Int8, Int16, Int32, Nullable, Since, String, Struct, Until
+from ..fields import OWN_TAG, Bool, Bytes, Int8, Int16, Int32, Nullable, Since, String, Struct, Tagged, Until
 
 
 class FindCoordinatorRequest(Struct):
@@ -200,6 +200,8 @@ class ListGroupsRequest(Struct):
 
     states_filter: Annotated[list[String], Since(4)] = []
     types_filter: Annotated[list[String], Since(5)] = []
+    # Only Logeion: set ``ListedGroup.idle``.
+    include_idle: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
 
 
 class ListedGroup(Struct):
@@ -209,6 +211,7 @@ class ListedGroup(Struct):
     protocol_type: String = ""
     group_state: Annotated[String, Since(4)] = ""
     group_type: Annotated[String, Since(5)] = ""
+    idle: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
 
 
 class ListGroupsResponse(Struct):

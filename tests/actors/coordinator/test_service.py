@@ -70,7 +70,7 @@ async def serving(*requests: Any) -> tuple[group_service.GroupService, Mock]:
         idle_s=60,
         went_idle=Mock(),
         on_state=Mock(),
-        on_rebalance=Mock(),
+        on_event=Mock(),
     )
     for number, request in enumerate(requests):
         service.take(lanes.gateway, number, request)
@@ -275,7 +275,7 @@ def test_a_short_idle_time_waits_for_the_first_request_and_seldom_checks_a_group
         """When the service checks for idleness in its first minute, without any request."""
         times = [0.0]
         loop, machine = Mock(time=lambda: times[-1]), Mock(idle=idle)
-        parts = {name: Mock() for name in ("store", "index", "went_idle", "on_state", "on_rebalance")}
+        parts = {name: Mock() for name in ("store", "index", "went_idle", "on_state", "on_event")}
         service = group_service.GroupService(Mock(loop=loop), Mock(), machine, idle_s=1, grace_s=15, **parts)
         service.follow = Mock()
         while times[-1] < 60 and not service.leaving:

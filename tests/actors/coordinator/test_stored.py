@@ -202,9 +202,9 @@ def test_an_idle_group_with_msgpack_records_needs_upkeep_once_the_feature_is_fin
     index = GroupIndex(GroupsSection())
     for stored in GroupStore().write(position(1, group="old")) + in_kafkas_format(position(1, group="new")):
         index.apply(stored)
-    assert not index.due("old", {TOPIC_ID}, Now(0, 5))
+    assert not finish(index.find_due(["old"], {TOPIC_ID}, Now(0, 5)))
     index.kafka_format = True
-    assert [group for group in index.groups if index.due(group, {TOPIC_ID}, Now(0, 5))] == ["old"]
+    assert finish(index.find_due(index.groups, {TOPIC_ID}, Now(0, 5))) == ["old"]
 
 
 def test_what_an_older_release_wrote_after_an_unsafe_downgrade_counts() -> None:
@@ -230,4 +230,4 @@ def test_a_damaged_record_is_refused_or_leaves_the_index_readable(
         index.apply(Stored(*parts))
     except UNREADABLE:
         assert index.fetch(FetchOffsets(group="g")).offsets[0].offset == 1
-    assert "g" in [entry.group for entry in finish(index.entries())]
+    assert "g" in [entry.group for entry in finish(index.entries(None, 0)).groups]

@@ -1,0 +1,160 @@
+"""Which groups are idle, which are left out of metrics, and which exceed the limit. Pure.
+
+See docs/design/groups.md#idle-groups.
+"""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections.abc import Collection, Iterable
+from functools import lru_cache
+
+import msgspec
+
+from logeion.log.steps import Steps
+from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt
+
+from ..settings.sections import GroupsSection
+from .classic import ClassicGroup
+from .consumer import ConsumerGroup
+from .kafka_schemas import usual_commit_time
+from .machine import GroupMachine
+from .share import SHARE
+from .stored import Stored, assemble, is_msgpack
+
+IDLE_MS = 7 * 24 * 3600 * 1000
+IDLE_MAX = 50_000
+# For the limit, a group counts once for each ten offsets.
+OFFSETS_PER_COUNT = 10
+# Health warns above this share of the limit.
+WARNING_SHARE = 0.8
+# The most groups without members in metrics and in the console's list: idle ones, and others.
+LISTED_IDLE, LISTED_RECENT = 100, 20_000
+
+# How often a group has run. A group that only commits, and never had members, does not show that.
+ONCE, UNKNOWN, REPEATEDLY = range(3)
+# One member's join and leave raise the generation or epoch to this.
+_EPOCH_AFTER_ONE_RUN = 2
+
+
+class Traits(msgspec.Struct, frozen=True, gc=False):
+    """The part of a summary that many groups have in common."""
+
+    group_type: str
+    state: str
+    protocol_type: str
+    has_members: bool
+    has_pending: bool
+    has_msgpack: bool
+    runs: int
+    offsets: int
+    topic_ids: frozenset[str]
+
+
+_shared_traits = lru_cache(maxsize=1024)(Traits)
+
+
+class Summary(msgspec.Struct, frozen=True, gc=False):
+    """What lists and upkeep need of a group, so that they need not decode it again."""
+
+    traits: Traits
+    # The last commit or change of members.
+    used_ms: int
+    # When the retention of the oldest offset began.
+    oldest_ms: int
+
+    @property
+    def in_use(self) -> bool:
+        """Whether the group has members or an open transaction, or is a queue."""
+        return self.traits.has_members or self.traits.has_pending or self.traits.group_type == SHARE
+
+    def is_idle(self, now_ms: int) -> bool:
+        """Whether the group has not been used for over seven days."""
+        return not self.in_use and now_ms - self.used_ms > IDLE_MS
+
+
+def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: Collection[Stored]) -> Summary:
+    """The summary of these records. ``machine`` is a new one, and gets only the records that must be decoded."""
+    times, topic_ids, others = [], set(), []
+    for record in settled:
+        if (time_ms := usual_commit_time(record.key, record.value)) is None:
+            others.append(record)
+        else:
+            times.append(time_ms)
+            topic_ids.add(record.extra.hex())
+    machine.restore(assemble(others), assemble(pending))
+    times += [value.commit_time_ms for value in machine.offsets.committed.values()]
+    group, entry, runs, left_ms = machine.membership, machine.entry(), UNKNOWN, 0
+    if isinstance(group, (ClassicGroup, ConsumerGroup)):
+        epoch = group.generation if isinstance(group, ClassicGroup) else group.group_epoch
+        runs, left_ms = ONCE if epoch <= _EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
+    traits = _shared_traits(
+        group_type=entry.group_type,
+        state="Empty" if group is None else entry.state,
+        protocol_type=entry.protocol_type,
+        has_members=not machine.idle,
+        has_pending=bool(pending),
+        has_msgpack=any(is_msgpack(record.key) for record in others),
+        runs=runs,
+        offsets=len(times),
+        topic_ids=frozenset(topic_ids | machine.offsets.topic_ids),
+    )
+    return Summary(traits, max([left_ms, *times]), max(left_ms, min(times, default=0)))
+
+
+def idle_limit(settings: GroupsSection) -> float:
+    """The most idle groups of one partition. A retention that the operator has chosen wins over the default limit."""
+    is_default = settings.offsets_retention_ms == GroupsSection().offsets_retention_ms
+    return settings.idle_max or (IDLE_MAX if is_default else math.inf)
+
+
+class Survey:
+    """One pass over all groups, at the time ``now_ms``. Call ``add`` for each, and then ``finish``."""
+
+    def __init__(self, settings: GroupsSection, now_ms: int) -> None:
+        self.unlisted: dict[str, Summary] = {}
+        """The groups that are left out of metrics, for as long as they have this summary."""
+        self.surplus: dict[str, Summary] = {}
+        """The groups that must go, if they still have this summary."""
+        self.warning: str = ""
+        self._limit, self._now_ms = idle_limit(settings), now_ms
+        self._count = 0
+        # Two heaps. The group that is least likely to return comes first.
+        self._idle: list[tuple[int, int, str, Summary]] = []
+        self._recent: list[tuple[int, str, Summary]] = []
+
+    def add(self, group: str, summary: Summary) -> None:
+        """Count this group."""
+        if summary.in_use:
+            return
+        if not summary.is_idle(self._now_ms):
+            heapq.heappush(self._recent, (summary.used_ms, group, summary))
+            if len(self._recent) > LISTED_RECENT:
+                _, group, summary = heapq.heappop(self._recent)
+                self.unlisted[group] = summary
+        elif is_receipt(group) or group.startswith(REDRIVE_PREFIX):
+            self.unlisted[group] = summary
+        else:
+            self._count += _weight(summary)
+            heapq.heappush(self._idle, (summary.traits.runs, summary.used_ms, group, summary))
+
+    def finish(self) -> Steps[None]:
+        """Choose among the idle groups."""
+        if self._count > WARNING_SHARE * self._limit:
+            self.warning = (
+                f"idle groups fill {self._count:,} of the {self._limit:,} places of groups.idle_max. Above that limit "
+                "groups lose their offsets, first those that ran only once: delete unused groups, or raise the limit"
+            )
+        while self._count > self._limit or len(self._idle) > LISTED_IDLE:
+            _, _, group, summary = heapq.heappop(self._idle)
+            self.unlisted[group] = summary
+            if self._count > self._limit:
+                self.surplus[group] = summary
+                self._count -= _weight(summary)
+            yield None
+        self._idle, self._recent = [], []
+
+
+def _weight(summary: Summary) -> int:
+    return math.ceil(summary.traits.offsets / OFFSETS_PER_COUNT)

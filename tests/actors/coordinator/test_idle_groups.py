@@ -1,0 +1,152 @@
+"""Groups that nobody has used for a week: their memory, their place in lists, and their limit."""
+
+from __future__ import annotations
+
+import tracemalloc
+from dataclasses import replace
+
+import pytest
+
+from logeion.actors.coordinator import group_table, idle_groups
+from logeion.actors.coordinator.idle_groups import Survey, idle_limit
+from logeion.actors.coordinator.index import GroupIndex
+from logeion.actors.coordinator.records import ClassicValue, GroupKey, GroupRecord, ShareValue
+from logeion.actors.coordinator.step import Now
+from logeion.actors.messages import GroupChanged, OffsetsExpired, OffsetToCommit
+from logeion.actors.node.monitor.chronicle import Chronicle
+from logeion.actors.settings.sections import GroupsSection
+from logeion.client.admin.redrive import progress_group
+from logeion.log.steps import finish
+from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
+from logeion.wire.markers import build_marker
+from logeion.wire.receipts import receipt_name
+from tests.actors.coordinator.test_index import NOW, indexed, list_all
+from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
+from tests.harness.stored_groups import DAY_MS, group_records
+
+
+def add(index: GroupIndex, group: str, days: float, *, runs: int = 1, offsets: int = 8) -> None:
+    for record in group_records(group, "t", TOPIC_ID, NOW.wall_ms - int(days * DAY_MS), runs=runs, offsets=offsets):
+        index.apply(record)
+
+
+def survey_and_find_due(index: GroupIndex, now: Now = NOW) -> list[str]:
+    index.survey = Survey(index.settings, now.wall_ms)
+    finish(index.add_to_survey(index.survey, index.groups))
+    finish(index.survey.finish())
+    return finish(index.find_due(index.groups, {TOPIC_ID}, now))
+
+
+def test_a_group_keeps_its_offsets_for_400_days() -> None:
+    index = indexed()
+    add(index, "kept", 399.9)
+    add(index, "gone", 400.1)
+    assert survey_and_find_due(index) == ["gone"]
+    expired = index.machine("gone").expire(NOW).expired
+    assert expired and expired.offsets == 8 and "groups.offsets_retention_ms" in expired.cause
+
+
+def test_a_group_is_idle_after_seven_days_without_members_commits_and_transactions() -> None:
+    members = Driver()
+    members.stable("a")
+    left = ClassicValue(generation=2, protocol_type="consumer", time_ms=NOW.wall_ms - DAY_MS)
+    index = indexed(
+        members.log, [GroupRecord(GroupKey("queue"), ShareValue(1, {})), GroupRecord(GroupKey("left"), left)]
+    )
+    for group, days in (("young", 6.9), ("old", 7.1), ("left", 30), ("open", 30)):
+        add(index, group, days, runs=0)
+    index.apply(group_records("open", "t", TOPIC_ID, 0)[0], producer_id=7)
+    assert [entry.group for entry in list_all(index) if entry.idle] == ["old"]
+    add(index, "old", 0, runs=0, offsets=1)
+    assert not any(entry.idle for entry in list_all(index))
+
+
+@pytest.mark.parametrize("limit", range(1, 7))
+def test_the_limit_drops_first_the_groups_that_ran_once_and_never_receipts_redrives_or_young_groups(limit: int) -> None:
+    index = indexed(idle_max=limit)
+    order = [("once-old", 20, 1), ("once-new", 8, 1), ("assigned", 90, 0), ("yearly", 300, 2), ("monthly", 30, 9)]
+    kept = [("young", 6, 1), (receipt_name(b"", "t", TOPIC_ID), 390, 0), (progress_group("jobs"), 390, 1)]
+    for group, days, runs in order + kept:
+        add(index, group, days, runs=runs)
+    assert survey_and_find_due(index) == sorted(group for group, _, _ in order[: max(0, 5 - limit)])
+    assert f"5 of the {limit} places" in index.survey.warning
+
+
+def test_a_retention_that_the_operator_has_set_wins_over_the_default_limit() -> None:
+    assert idle_limit(GroupsSection()) == 50_000
+    assert idle_limit(GroupsSection(offsets_retention_ms=30 * DAY_MS)) == float("inf")
+    assert idle_limit(GroupsSection(offsets_retention_ms=30 * DAY_MS, idle_max=5)) == 5
+
+
+def test_a_surplus_group_that_returns_in_the_last_moment_keeps_all_its_offsets() -> None:
+    index = indexed(idle_max=1)
+    add(index, "wide", 8, offsets=11)
+    assert survey_and_find_due(index) == ["wide"]
+    unused, used = index.machine("wide"), index.machine("wide")
+    unused.surplus_since_ms = used.surplus_since_ms = index.surplus_since_ms("wide", NOW.wall_ms)
+    used.offsets.commit([OffsetToCommit(topic="t", partition=0, offset=9)], NOW)
+    assert len(unused.expire(NOW).records) == 12 and not used.expire(NOW).records
+    add(index, "wide", 0, runs=0, offsets=1)
+    assert index.surplus_since_ms("wide", NOW.wall_ms) is None
+
+
+def test_a_clock_that_is_ahead_for_a_moment_expires_no_offset() -> None:
+    index = indexed(idle_max=1)
+    add(index, "a", 1)
+    add(index, "b", 1)
+    machine = index.machine("a")
+    machine.loaded(NOW)
+    assert not survey_and_find_due(index)
+    for mono, days, expires in ((600, 500, False), (1200, 0, False), (1800, 500, False), (2400, 500, True)):
+        now = Now(mono, NOW.wall_ms + days * DAY_MS)
+        assert bool(survey_and_find_due(index, now)) == bool(machine.elapsed(now).expired) == expires
+
+
+def test_metrics_get_few_unused_groups_and_each_group_that_returns(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(idle_groups, "LISTED_IDLE", 2)
+    monkeypatch.setattr(idle_groups, "LISTED_RECENT", 2)
+    index = indexed()
+    add(index, "service", 40, runs=3)
+    for days in (1, 2, 3, 8, 9, 10):
+        add(index, f"run-{days}", days)
+    assert not survey_and_find_due(index) and not index.survey.warning
+    add(index, "run-10", 0)
+    page = finish(index.positions(None))
+    assert [group.group for group in page.groups] == ["run-1", "run-10", "run-2", "run-8", "service"]
+    assert page.left_out == 2
+
+
+def test_unchanged_groups_take_little_memory_and_lose_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(group_table, "NEW_GROUPS", 5)
+    index = indexed()
+    add(index, "first", 8)
+    before = index.read("first")
+    tracemalloc.start()
+    try:
+        for number in range(300):
+            add(index, f"console-consumer-{number}", 8)
+        assert tracemalloc.get_traced_memory()[0] < 300 * 1_000
+    finally:
+        tracemalloc.stop()
+    assert index.read("first") == before
+    add(index, "first", 0, runs=0, offsets=1)
+    assert index.read("first")[1:] == before[1:] and index.read("first") != before
+
+
+def test_markers_are_skipped_only_while_no_transaction_is_open() -> None:
+    index, marker = indexed(), build_marker(7, 0, commit=True, coordinator_epoch=0, timestamp=1)
+    same_size = pack_batch(replace(read_header(marker), attributes=0x10), marker[HEADER_SIZE:])
+    for rest in (b"", marker[:-1], same_size + marker):
+        assert index.skip_batches(memoryview(marker * 5 + rest), len(marker)) == 4 * len(marker)
+    index.apply(group_records("open", "t", TOPIC_ID, 0)[0], producer_id=7)
+    assert index.skip_batches(memoryview(marker * 5), 0) == 0
+
+
+def test_the_log_names_at_most_a_hundred_expired_groups_a_minute() -> None:
+    lines, clock = [], [0]
+    chronicle = Chronicle(1, lambda: clock[0], lambda event: lines.append(event.text))
+    for number in range(301):
+        clock[0] = number * 200
+        chronicle.note_expiry(OffsetsExpired(group=f"g{number}", offsets=1, cause="old"))
+        chronicle.group(GroupChanged(group=f"g{number}", state="Dead"))
+    assert len(lines) == 101 and "'g0'" in lines[0] and "not logged" in lines[99] and "'g300'" in lines[100]
