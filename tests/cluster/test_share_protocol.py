@@ -409,7 +409,8 @@ def test_dead_letters_go_only_to_a_topic_that_may_be_written(
     copied = {"errors.deadletterqueue.topic.name": "dlq.shut", "errors.deadletterqueue.copy.record.enable": "true"}
     queue = new_queue(wire, [1], copied)
     admin.create_acls([Acl("*", "read", "topic", "dlq.shut")])
-    assert configure(wire, "another", copied) == DENIED
+    for name in ("dlq.shut", " dlq.shut\t"):
+        assert configure(wire, "another", copied | {"errors.deadletterqueue.topic.name": name}) == DENIED
     (denied,) = member(queue).get().responses[0].partitions
     assert denied.error_code == DENIED and "WRITE" in denied.error_message and not denied.acquired_records
 

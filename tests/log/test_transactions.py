@@ -17,6 +17,7 @@ from logeion.log.formats import txn_index
 from logeion.log.formats.txn_index import Ended
 from logeion.log.log import Log
 from logeion.log.reading.view import ByteRange, Descriptors, LogView
+from logeion.log.transactions.producers import ProducerStates
 from logeion.wire.batch import BatchHeader, iter_headers, read_header
 from logeion.wire.errors import (
     CorruptMessageError,
@@ -153,6 +154,8 @@ def test_an_open_transaction_outlives_its_records_and_the_expiry_of_producers() 
     write(log, -1)
     settle(log)
     assert (log.start_offset, log.last_stable_offset, log.high_watermark) == (1, 1, 2)
+    after_restart = ProducerStates.decode_snapshot(log.producers.encode_snapshot())
+    assert after_restart.first_open() == 0
 
 
 @pytest.mark.parametrize("in_sync", [True, False])

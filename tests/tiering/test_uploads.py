@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import random
 from collections.abc import Iterator
@@ -525,3 +526,18 @@ def test_local_retention_goes_on_in_an_outage_but_not_after_the_loss_of_the_mani
         leader.log.delete_before(4)
         rig.run()
         assert (rig.records(), leader.free_disk(), follower.free_disk()) == (part(written, 4), 16, 12)
+
+
+def test_a_sweep_spares_the_chunks_of_an_upload_that_takes_longer_than_the_grace_period(rig, monkeypatch):
+    put = rig.bucket.put
+
+    async def put_slowly(key, data):
+        await put(key, data)
+        if key.endswith(names.CHUNK):
+            await asyncio.sleep(3 * machine.GRACE_S)
+
+    monkeypatch.setattr(machine, "SWEEP_S", machine.GRACE_S)
+    monkeypatch.setattr(rig.bucket, "put", put_slowly)
+    written = Host(rig).become("leader").write(1)
+    rig.run(20 * machine.GRACE_S)
+    assert rig.records() == written

@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
 from logeion.actors import messages as m
+from logeion.actors.controller import elections
+from logeion.actors.metadata.image import LogEnd
 from tests.actors.controller.controller_world import World, refused
 from tests.harness.error_codes import Code
 
@@ -249,6 +252,16 @@ def test_an_unclean_election_passes_over_a_log_that_is_lost(world: World) -> Non
     assert world.shown() == (-1, [], []) and world.state().last_known == [1]
     assert elect(world, ("t", 0), unclean=True) == [0]
     assert world.shown() == (2, [2], [])
+
+
+def test_the_reported_end_of_a_log_that_is_lost_afterwards_wins_no_unclean_election(world: World) -> None:
+    world.topic("t", [1, 2, 3])
+    ends = (LogEnd(1, 0, 0, 100), LogEnd(2, 0, 0, 90))
+    waiting = replace(world.state(), leader=-1, isr=[], elr=[1], restarted=(1,), ends=ends)
+    rules = elections.rules_of(world.image, waiting.topic_id)
+    after_loss = elections.change(world.image, waiting, rules, barred=[1], lost=[1])
+    assert after_loss.leader == -1
+    assert elections.change(world.image, after_loss, rules, unclean=True).leader == 2
 
 
 def test_an_unclean_election_takes_the_lost_log_if_it_is_the_only_one() -> None:
