@@ -308,6 +308,10 @@ bench-micro: install ## the pytest-benchmark suite: the wire codec and the log, 
 release-check: compile ## hours of checks, each recorded with its commit: PARTS="tests sim chaos kills upgrades matrix containers dist"
 	$(PY) -m tests.release $(PARTS)
 
+.PHONY: record-release
+record-release: install ## store this commit's public names and samples of its data in tests/released, for the two promises
+	$(PY) -m tests.released.record
+
 .tools/release/.installed: .ci/dist-requirements.txt
 	test -x .tools/release/bin/pip || $(PYTHON) -m venv .tools/release
 	.tools/release/bin/python -m pip install -qq --disable-pip-version-check --requirement $<

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.release
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("commit", ["243cca4", "a7d2373", "c6cf3d73", "c1e7f95c", "302745f6"])
+@pytest.mark.parametrize("commit", ["243cca4", "a7d2373", "c6cf3d73", "c1e7f95c", "302745f6", "a1b0f48c"])
 def test_an_upgrade_under_load_loses_nothing(tmp_path: Path, commit: str) -> None:
     require_commit(commit)
     # The command's rate takes both cores, and other tests run beside this one.
