@@ -46,6 +46,8 @@ FULL_AGAIN_S = 1.0
 RELAYED_S, BEHIND_S = 10.0, 10.0
 # For this long after a start no node counts as missing: the nodes of a starting cluster come one after the other.
 STARTING_S = 5.0
+# How long a majority of empty voters waits for the other voters before it founds a cluster.
+FOUNDING_S = 5.0
 # Limit for the steps in one turn of the event loop, so that the lanes get their time, too.
 STEPS = 64
 # How often a node with forked metadata is reported.
@@ -86,7 +88,7 @@ class ControllerShell(Shell):
         self._asks: list[Ask] = []
         self._tickets: dict[int, tuple[Lane | None, int]] = {}
         self._ticket = 0
-        self._turning = self._due = self._decided = False
+        self._turning = self._due = self._decided = self._wait_logged = False
         self._leader = -1
         self._missing_from = self.loop.time() + STARTING_S
         self._alarm = Alarm(self.loop, self._turn)
@@ -187,6 +189,7 @@ class ControllerShell(Shell):
             lease_s=0.9 * election_s,
             answer_s=0.4 * election_s,
             gather_s=2 * election_s,
+            founding_s=FOUNDING_S,
         )
 
     def _new_storage(self) -> VoterStorage:
@@ -304,7 +307,18 @@ class ControllerShell(Shell):
             self._turning = False
         self.observer.want(self.member.follows and (self.member.closed is None or bool(self.config.cluster.voters)))
         self._look_around()
+        self._log_wait()
         self._arm()
+
+    def _log_wait(self) -> None:
+        """Say once why an empty voter stays without a leader."""
+        raft = self.member.raft
+        if raft is not None and raft.awaits_log and self.member.follows and not self._wait_logged:
+            self._wait_logged = True
+            log.warning(
+                "this voter's metadata log is empty, but the cluster exists: it waits for a leader to copy the log "
+                "from. If most voters have lost their disks, see docs/operate/backup.md, 'Recover from quorum loss'"
+            )
 
     def _look_around(self) -> None:
         """When this controller begins to lead, probe all nodes that should run.
@@ -443,7 +457,12 @@ class ControllerShell(Shell):
     def on_voter(self, lane: Lane, request: int, message: Told) -> None:
         assert lane.peer is not None
         self._callers[lane.peer.node] = lane
-        self._hear(message)
+        refusal = self._belonging.refuse_founder(self.member, message)
+        if refusal is None:
+            self._hear(message)
+        elif not lane.congested:
+            # On the caller's lane: a replaced host has a new address, which DNS may not give to this node yet.
+            lane.tell(refusal)
 
     @handles(m.Subscribe)
     def on_subscribe(self, lane: Lane, request: int, message: m.Subscribe) -> None:

@@ -1,6 +1,6 @@
 """Keeps the metadata logs of two clusters apart. Pure.
 
-A majority of voters with empty disks founds a new cluster, also beside a voter that still has the old one. Terms and
+A majority of voters with empty disks founds a new cluster if it reaches no voter that has the old one. Terms and
 offsets of the two logs look alike, so Raft alone would cut the old log, or continue it with foreign entries. The same
 holds for two forks of one cluster's log (see ``history``).
 """
@@ -13,7 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from ..messages import Message, Subscribe
-from ..messages.quorum import AppendEntries, AskVote, InstallSnapshot
+from ..messages.quorum import AppendEntries, AskVote, InstallSnapshot, VoteAnswered
 from ..metadata.image import ClusterCreated
 from . import history
 from .entries import unpack_records
@@ -54,9 +54,9 @@ class ClusterIdCheck:
         return True
 
     def checked(self, stored: Stored) -> Stored:
-        """A voter whose log has lost committed entries is blank (Q6)."""
+        """A voter whose log has lost committed entries is blank (Q6). One that knows its cluster founds no other."""
         end = max(stored.snapshot.end, stored.entries[-1].end if stored.entries else 0)
-        return replace(stored, blank=True) if end < self.seen.entry[0] else stored
+        return replace(stored, blank=stored.blank or end < self.seen.entry[0], founded=bool(self._known))
 
     def is_forked(self, message: Message) -> bool:
         """Whether the sender has committed other metadata than this node."""
@@ -99,6 +99,12 @@ class ClusterIdCheck:
                 "disks, stop all nodes and see `logeion recover --help`", message.voter, message.cluster, known,
             )  # fmt: skip
         return True
+
+    def refuse_founder(self, member: Member, message: Message) -> VoteAnswered | None:
+        """The answer to a candidate with an empty log, if this node knows that the cluster exists."""
+        if not isinstance(message, AskVote) or message.end or not self.known(member):
+            return None
+        return VoteAnswered(term=0, voter=member.me, pre=message.pre, asked=message.term, founded=True)
 
     def refusal(self, member: Member, message: Subscribe) -> str:
         """Why another node's Controller may not follow the log here; empty if it may."""

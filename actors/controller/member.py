@@ -320,6 +320,8 @@ class Member:
     def _learn(self, committed: m.Committed, acts: Acts) -> None:
         """Apply what a voter reports as committed. The report may be older than what this node knows already."""
         self._learned_leader = committed.leader
+        if committed.next_offset and self.raft is not None:
+            self.raft.note_founded(self._now)
         if committed.snapshot:
             if committed.next_offset > self.applied:
                 acts.publish.append(self._restore(committed.records, committed.next_offset))

@@ -63,6 +63,7 @@ class VoteAnswered(Message, frozen=True, kw_only=True):
     """Voter to candidate: the answer to ``AskVote`` for the term ``asked``; ``term`` is the voter's own.
 
     ``blank``: see ``controller.raft.state.Voter``. A blank voter also sends all the ``voters`` that it knows of.
+    ``founded``: the voter knows that the cluster has committed entries.
     """
 
     term: int
@@ -72,6 +73,7 @@ class VoteAnswered(Message, frozen=True, kw_only=True):
     granted: bool = False
     blank: bool = False
     voters: list[VoterId] = []
+    founded: bool = False
 
 
 class AppendEntries(Message, frozen=True, kw_only=True):

@@ -304,6 +304,10 @@ class ClusterWorld(PopulatedWorld):
             term = self.quorum.term()
             self.run(self.engine.time + QUIET_S)
             self.quorum.check_quiet(term)
+            if len(self.quorum.voters) == 3 and chance.random() < 0.5:
+                self.faults.voter_faults.empty_majority(chance.choice((0.0, 0.5, 5.0)))
+                self.run_until(self.settled, CALM_S, "two voters were emptied, and the cluster has not healed")
+                self.check_equal()
         if self.settings.gateways:
             self.run_until(self.inspect_gateways, 10.0, "a gateway does not tell who leads", every=1)
         for truth in self.judge.truths.values():

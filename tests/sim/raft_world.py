@@ -47,7 +47,7 @@ from logeion.wire.errors import KafkaError
 from tests.sim.raft_judge import Judge, chained
 from tests.sim.world.engine import Stuck, Violated
 
-SETTINGS = RaftSettings(append_bytes_max=48)  # a few entries, or a piece of a snapshot
+SETTINGS = RaftSettings(founding_s=0.3, append_bytes_max=48)  # a few entries, or a piece of a snapshot
 
 
 class Disk:
@@ -241,6 +241,8 @@ class World:
         self.compacts = self.random.choice([0.2, 0.2, 0.0])
         self.faults_until = 5.0
         self.cut: set[tuple[int, int]] = set()
+        # A voter that has only old addresses of the others, and so can only answer them.
+        self.answers_only: int | None = None
         self.judge = Judge(self)
         spares = (len(self.voters) + 1, len(self.voters) + 2) if self.changes else ()
         self.hosts = {number: Host(self, number, self.voters) for number in self.voters}
@@ -268,6 +270,13 @@ class World:
         self.after(1.0, self.fault)
         self.at(self.faults_until, self.heal)
         self.wait(self.settled, "10 s without faults, and some voter lacks a proposal", self.faults_until + 10.0)
+        if self.faults_until and len(self.voters) > 1 and not self.changes and self.random.random() < 0.5:
+            self.empty_majority()
+            self.wait(self.settled, "most voters were emptied, and the survivor's log is not copied")
+
+    def pause(self, seconds: float) -> None:
+        end = self.time + seconds
+        self.wait(lambda: self.time >= end)
 
     def wait(self, condition: Callable[[], object], why: str = "it did not come about", limit: float = 15.0) -> None:
         end = self.time + limit
@@ -295,7 +304,7 @@ class World:
         if to == sender or to not in self.hosts:
             raise Violated(f"{sender} sends to {to}")
         self.transfers += isinstance(message, TakeOver)
-        if (sender, to) in self.cut:
+        if (sender, to) in self.cut or (sender == self.answers_only and not isinstance(message, VoteAnswered)):
             return
         copies = 1
         if not self.calm:
@@ -378,6 +387,21 @@ class World:
         founded = len(self.voters) >= 3  # a node that is configured to be alone founds a cluster of its own
         if not founded or len(voters) < 3 or any(self.hosts[voter].disk.blank for voter in voters):
             return
+        self.empty(number)
+
+    def empty_majority(self) -> None:
+        """All voters but the leader lose their disks, once the delayed messages have arrived."""
+        self.pause(1.5)
+        self.wait(lambda: len(self.leaders()) == 1 and not any(host.disk.blank for host in self.hosts.values()))
+        self.answers_only = self.leaders()[0].number
+        self.pause(0.05)
+        for number in self.voters:
+            if number != self.answers_only:
+                self.empty(number)
+        self.pause(3.0)
+        self.answers_only, self.marked = None, 0
+
+    def empty(self, number: int) -> None:
         self.note(f"{number} loses its disk")
         self.crash(number)
         host = self.hosts[number]

@@ -8,6 +8,7 @@ from logeion.actors import messages as m
 from tests.sim.cluster_world import MOVING, ClusterWorld, drawn, run_seed, worlds_with
 from tests.sim.stage import Stage
 from tests.sim.world.quorum_judge import DIRECTORY, newest_set
+from tests.sim.world.world import Settings
 
 
 def test_a_seed_of_the_class_moves_voters_and_no_other_does() -> None:
@@ -80,3 +81,24 @@ def test_a_voter_whose_sync_fails_acknowledges_nothing_and_with_a_new_disk_elect
     stage.pause(6.0)
     assert stage.quorum.term() == term
     stage.calm()
+
+
+@pytest.mark.parametrize("apart_s", [0.0, 7.0])
+def test_two_emptied_voters_wait_for_a_survivor_that_cannot_dial_them_and_then_copy_its_records(apart_s: float) -> None:
+    stage = Stage(moves_voters=True)
+    stage.send(stage.producer(), 3)
+    stage.settle()
+    cluster_id = stage.controller().image.cluster_id
+    stage.faults.voter_faults.empty_majority(apart_s)
+    assert sum(process.member.raft.awaits_log for process in stage.controllers()) == 2
+    stage.calm()
+    assert {process.member.image.cluster_id for process in stage.controllers()} == {cluster_id}
+
+
+def test_two_of_three_voters_found_a_cluster_and_the_third_joins_it() -> None:
+    world = ClusterWorld(1, Settings())
+    for nodes in ((2, 3), (1,)):
+        for node in nodes:
+            world.hosts[node].start()
+        world.run_until(lambda nodes=nodes: all(map(world.judge.image.eligible, nodes)), 15.0)
+    assert world.voters == (1, 2, 3) and world.crashes == []

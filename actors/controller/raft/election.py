@@ -55,6 +55,8 @@ def may_stand(voter: Voter) -> bool:
     In the second case the other voters may need this node's longer log, and would otherwise wait for each other
     forever. The node then leads without counting itself for a majority, until its removal is committed (thesis 4.2.2).
     """
+    if voter.awaits_log:
+        return False
     log = voter.log
     return voter.me in log.voters or (voter.committed < log.voters_end and voter.me in log.voters_before)
 
@@ -101,6 +103,7 @@ def asked(voter: Voter, message: AskVote, now: float, out: Effects) -> None:
         granted=granted,
         blank=voter.blank,
         voters=sorted(voter.known_voters) if voter.blank else [],
+        founded=voter.founded,
     )
     send(out.after, message.voter, answer)
 
@@ -114,12 +117,16 @@ def hears_leader(voter: Voter, now: float) -> bool:
 
 def is_fresh(voter: Voter, message: AskVote) -> bool:
     """Whether the candidate's log is at least as new as this one: so a leader has every committed entry (paper
-    5.4.1)."""
+    5.4.1). An empty log is too old once the cluster is founded."""
+    if voter.founded and message.end == 0:
+        return False
     return (message.last_term, message.end) >= (voter.log.last_term, voter.log.end)
 
 
 def answered(voter: Voter, message: VoteAnswered, now: float, out: Effects) -> None:
     """Count a granted vote, if it answers the question that this voter is asking now."""
+    if message.founded:
+        voter.note_founded(now)
     if message.term > voter.term:
         voter.follow(message.term, None, now)
         return
@@ -141,10 +148,12 @@ def answered(voter: Voter, message: VoteAnswered, now: float, out: Effects) -> N
 def _may_go_on(voter: Voter, role: PreCandidate, now: float) -> bool:
     """Whether a majority is enough. When a whole cluster starts, one voter of that majority may have been rolled back.
 
-    So the other voters get a moment to come. All voters together elect only the newest log.
+    So the other voters get a moment to come. All voters together elect only the newest log. A majority of empty
+    logs waits longer, because it would found a new cluster.
     """
     if voter.gather_until is None:
-        voter.gather_until = now + voter.settings.gather_s
+        settings = voter.settings
+        voter.gather_until = now + (settings.gather_s if voter.log.end else settings.founding_s)
     return now >= voter.gather_until or role.granted.issuperset(voter.log.voters)
 
 

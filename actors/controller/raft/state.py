@@ -33,6 +33,8 @@ class RaftSettings(msgspec.Struct, frozen=True, kw_only=True):
     """A message is sent again when no answer has come for this long."""
     gather_s: float = 0.0
     """How long a voter that has just started waits for all voters, once a majority would elect it."""
+    founding_s: float = 0.0
+    """The same for a voter with an empty log. A voter that has not answered yet may have the cluster's log."""
     join_s: float = 10.0
     """The leader gives up adding a node that has not received the log within this time."""
     append_bytes_max: int = 1_048_576
@@ -58,6 +60,8 @@ class Stored(msgspec.Struct, frozen=True):
     """Voters that the log named in entries that were cut off by hand."""
     first_voters: tuple[VoterId, ...] = ()
     """On a voter that is blank because its disk was empty: the voters that the empty log began with."""
+    founded: bool = False
+    """Whether this node has seen the cluster's id committed, even if its log is empty."""
 
 
 def chance(seed: int, draw: int) -> float:
@@ -74,7 +78,7 @@ class Voter:
     A ``blank`` voter began with an empty disk. Either the cluster is new, or the voter's old disk is lost. In the
     second case entries may be committed only because they were on the lost disk, and the blank voter's vote could elect
     a leader without them. So until the voter has everything that a leader knows to be committed, its vote counts only
-    in an election where all logs are empty, or where all voters agree.
+    in an election that founds the cluster, or where all voters agree.
     """
 
     def __init__(self, me: VoterId, stored: Stored, settings: RaftSettings, seed: int, now: float) -> None:
@@ -83,6 +87,7 @@ class Voter:
         self.term: int = stored.term
         self.voted_for = stored.voted_for
         self.blank: bool = stored.blank
+        self._founded = stored.founded
         self._told_voters = {*stored.cut_voters, *stored.first_voters}
         self.log: RaftLog = RaftLog(stored.snapshot, continued(stored.snapshot, stored.entries))
         self.committed: int = stored.snapshot.end
@@ -91,7 +96,7 @@ class Voter:
         self._slack_s, self._slack_at = 0.0, now
         self.role: Role = self._first_role(now)
         # Until when a pre-vote needs all voters; None before the first majority (see ``election._may_go_on``).
-        self.gather_until: float | None = None if self.log.end else LONG_AGO
+        self.gather_until: float | None = None
         # Whether this voter must still tell the others that it has restarted: it may have been the leader of its term.
         self.restarted: bool = bool(self.peers) and self.term > 0 and self.voted_for == me
 
@@ -126,6 +131,22 @@ class Voter:
         that its empty disk began with, or those that were named in entries cut off by hand.
         """
         return {*self.log.voters, *self._told_voters} if self.blank else set(self.log.voters)
+
+    @property
+    def founded(self) -> bool:
+        """Whether the cluster is known to have committed entries. Only a commit ends the blank state."""
+        return self._founded or self.committed > 0 or (self.log.end > 0 and not self.blank)
+
+    @property
+    def awaits_log(self) -> bool:
+        """Whether this voter must copy the log before it may lead. Its empty log would found a second cluster."""
+        return self._founded and self.log.end == 0 and bool(self.peers)
+
+    def note_founded(self, now: float) -> None:
+        """Another node reports committed entries. A candidate with an empty log gives up."""
+        self._founded = True
+        if self.awaits_log and not isinstance(self.role, Follower):
+            self.follow(self.term, None, now)
 
     def slack(self, now: float) -> float:
         """How much longer this voter waits for the others, because it has lately had to wait for a CPU itself.

@@ -277,3 +277,22 @@ def test_a_voter_that_has_got_the_beginning_of_the_log_only_does_not_elect_itsel
         now += 0.01
         asked |= {send.to for send in raft.step(Elapsed(), now).after if isinstance(send.message, AskVote)}
     assert asked == {2, 3} and not isinstance(raft.role, Leader)
+
+
+def test_a_candidate_with_an_empty_log_gives_up_when_a_survivor_answers_late() -> None:
+    raft = empty(1, 0.0)
+    raft.step(Elapsed(), 0.0)
+    raft.step(VoteAnswered(term=0, voter=2, pre=True, asked=1, granted=True, blank=True), 0.0)
+    assert raft.voted_for == 1
+    raft.step(VoteAnswered(term=0, voter=3, pre=True, asked=1, founded=True), 0.0)
+    raft.step(VoteAnswered(term=1, voter=2, asked=1, granted=True, blank=True), 0.0)
+    assert raft.leader is None and not raft.step(Elapsed(), raft.deadline).after
+
+
+def test_an_empty_voter_that_knows_of_the_cluster_tells_an_empty_candidate_and_votes_for_the_survivor() -> None:
+    stored = Stored(0, None, Snapshot(0, 0, VOTERS), blank=True, founded=True)
+    rafts = {1: empty(1, 0.0), 2: Raft(2, stored, SETTINGS, 2, 0.0)}
+    deliver(rafts, 1, Elapsed(), 0.0)
+    assert rafts[1].awaits_log and rafts[1].term == 0
+    [send] = rafts[2].step(AskVote(term=5, voter=3, end=9, last_term=4), 0.0).after
+    assert isinstance(send.message, VoteAnswered) and send.message.granted

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from logeion.actors import messages as m
+from logeion.actors.controller.actor import FOUNDING_S
 from logeion.actors.controller.raft.roles import Leader
 from logeion.actors.controller.storage import DIRECTORY, doubt_vote
 from logeion.log.config import LogConfig
@@ -217,8 +218,27 @@ class VoterFaults:
 
     def lose(self, host: Host) -> None:
         """The whole data directory, the voter's log with it; who gives it a new one has told it who votes."""
-        world = self.world
         self._count("voter_lost")
+        self.empty(host)
+        self.engine.after(self.engine.random.choice((0.02, 0.5, 1.5)) * self.engine.random.random(), host.start)
+
+    def empty_majority(self, apart_s: float) -> None:
+        """Two of three voters of a calm cluster come back empty, ``apart_s`` apart, at new addresses.
+
+        Returns once the other hosts have learned these addresses.
+        """
+        world = self.world
+        emptied = self.engine.random.sample(world.quorum.voters, 2)
+        world.network.stale = {(other, node) for other in world.hosts.keys() - emptied for node in emptied}
+        for node, down_s in zip(emptied, (1.0, 1.0 + apart_s), strict=True):
+            self.empty(world.hosts[node])
+            self.engine.after(down_s, world.hosts[node].start)
+        world.run(self.engine.time + apart_s + FOUNDING_S + 3.0)
+        world.network.stale = set()
+
+    def empty(self, host: Host) -> None:
+        """Stop the host, and give it an empty disk."""
+        world = self.world
         world.note(f"host {host.number}: its directory is lost, and its voter's")
         world.quorum.disk_lost(host.number)
         world.configured[host.number] = tuple(sorted(world.quorum.voters))
@@ -226,7 +246,6 @@ class VoterFaults:
         host.lose_directory()
         host.disk.remove(VOTER)
         world.directory_lost(host)
-        self.engine.after(self.engine.random.choice((0.02, 0.5, 1.5)) * self.engine.random.random(), host.start)
 
     # Who leads
 

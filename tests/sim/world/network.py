@@ -158,6 +158,8 @@ class Network:
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self.blocked: set[tuple[int, int]] = set()
+        # Pairs of hosts of which the first has an outdated address of the second. So its dials fail.
+        self.stale: set[tuple[int, int]] = set()
         self.slow = 0.0
         # Ports whose lanes cross hosts, in the order of their making.
         self.remote: dict[Port, None] = {}

@@ -106,6 +106,8 @@ class SimSystem(System):
         on_closed: OnClosed | None = None,
     ) -> Lane:
         there = self.process.world.host_at(host)
+        if (self.process.host, there.number) in self.process.world.network.stale:
+            raise OSError(f"no route to the old address of {host}")
         until = self.loop.time() + HANDSHAKE_S
         while (node := there.processes.get("node")) is not None and node.frozen:
             # Its Node has the port, and says nothing.
