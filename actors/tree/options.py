@@ -14,7 +14,8 @@ from logeion.wire.errors import ConfigError
 
 from ..settings.addresses import is_any
 from ..settings.config import Config
-from ..settings.loading import Loaded, load
+from ..settings.container import load_with_image
+from ..settings.loading import Loaded
 from .claim import META, NODES, StartError, unusable
 from .secured import check_hosts
 
@@ -32,6 +33,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     bind: list[str] | None = None
     advertise: str | None = None
     default_advertise: str | None = None
+    image_command: bool = False
     data: Path | None = None
     fresh: bool = False
     ready_file: Path | None = None
@@ -57,6 +59,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         for flag, value in given:
             if value is not None:
                 words += [flag, str(value)]
+        if self.image_command:
+            words.append("--image-command")
         return shlex.join([*words, "--fresh"] if fresh else words)
 
 
@@ -78,7 +82,14 @@ def settings(options: Options, defaults: Mapping[str, object] | None = None) -> 
     if options.default_advertise:
         defaults["listeners.advertise"] = options.default_advertise
     try:
-        return load(options.config_file, os.environ, flags(options), defaults)
+        return load_with_image(
+            options.config_file,
+            os.environ,
+            flags(options),
+            defaults,
+            image_command=options.image_command,
+            opens_listener=not options.guarded,
+        )
     except ConfigError as error:
         raise StartError(str(error), "correct this error; `logeion config show` then lists all settings") from error
 

@@ -32,6 +32,8 @@ def trouble(data_dir: str, otherwise: str = "") -> str:
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
         notes = list(root.glob(NOTE)) or list(root.glob(f"*/{NOTE}"))
+        # The image ignores the variable while its own volume holds the data.
+        notes = notes or list(Path(data_dir).glob(NOTE))
         for url in [note.read_text() or otherwise for note in notes] or [otherwise]:
             if not url:
                 return f"no node has become ready in {root}"

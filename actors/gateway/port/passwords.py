@@ -12,6 +12,7 @@ from logeion.wire import scram
 from logeion.wire.errors import ConfigError
 
 from ...lanes.watched import Watched, read_file
+from ...settings.container import is_mounted_secret
 
 if TYPE_CHECKING:
     from ...metadata.image import MetadataImage
@@ -74,7 +75,9 @@ def _derived(mechanism: str, password: str, salt: bytes, iterations: int) -> scr
 
 
 def _read_users(name: str) -> dict[str, str]:
-    return parse_users(read_file("sasl.users_file", name, secret=True), name) if name else {}
+    if not name:
+        return {}
+    return parse_users(read_file("sasl.users_file", name, secret=not is_mounted_secret(name)), name)
 
 
 def parse_users(data: bytes, name: str) -> dict[str, str]:

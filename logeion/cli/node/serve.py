@@ -23,7 +23,9 @@ DEFAULTS = {"groups.offsets_partitions": 8, "transactions.state_partitions": 8}
     help="TOML settings: node.id, node.data_dir, listeners, cluster.voters, cluster.bind, cluster.secret_file, …",
 )  # fmt: skip
 @click.option(
-    "--data", type=UserPath(file_okay=False, path_type=Path), help="The data directory, instead of node.data_dir."
+    "--data",
+    type=UserPath(file_okay=False, readable=False, path_type=Path),
+    help="The data directory, instead of node.data_dir.",
 )
 @click.option(
     "--ready-file", type=UserPath(dir_okay=False, path_type=Path), metavar="FILE",

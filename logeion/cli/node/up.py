@@ -34,7 +34,9 @@ from logeion.cli.kit.paths import UserPath
     "--advertise", metavar="HOST[:PORT]", help="Address that clients are told.  [default: the one they connect to]"
 )
 @click.option(
-    "--data", type=UserPath(file_okay=False, path_type=Path), help="Data directory.  [default: ./logeion-data]"
+    "--data",
+    type=UserPath(file_okay=False, readable=False, path_type=Path),
+    help="Data directory.  [default: ./logeion-data]",
 )
 @click.option("--fresh", is_flag=True, help="Erase the data directory first.")
 @click.option(
@@ -43,7 +45,8 @@ from logeion.cli.kit.paths import UserPath
     metavar="FILE",
     help="Write this file once clients can connect: host:port on each line. FILE.json gets the details.",
 )
-@click.option("--default-advertise", hidden=True, help="For the image: --advertise, unless a file or variable sets it.")
+@click.option("--default-advertise", hidden=True, help="As --advertise, unless a file or variable sets it.")
+@click.option("--image-command", is_flag=True, hidden=True, help="This is the container image's own command.")
 @click.option("--tied-to-fd", type=click.IntRange(0), hidden=True, help="Stop at the end of file of this pipe.")
 @click.option("--no-restart", is_flag=True, hidden=True, help="Do not restart a node that ends (with -n above 1).")
 @click.option("--config", "config_file", type=UserPath(dir_okay=False, path_type=Path), help="TOML settings.")
@@ -58,6 +61,7 @@ def up(
     fresh: bool,
     ready_file: Path | None,
     default_advertise: str | None,
+    image_command: bool,
     tied_to_fd: int | None,
     no_restart: bool,
     config_file: Path | None,
@@ -81,6 +85,7 @@ def up(
         bind=list(bind) or None,
         advertise=advertise,
         default_advertise=default_advertise,
+        image_command=image_command,
         data=data,
         fresh=fresh,
         ready_file=ready_file,
