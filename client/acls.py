@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import re
 from enum import IntEnum
 from typing import Any, Literal, TypedDict, cast, get_type_hints
 
@@ -20,7 +21,8 @@ class Acl(msgspec.Struct, frozen=True, order=True):
     """One access rule: ``Acl("alice", "read", "topic", "orders")``. Raises ConfigError."""
 
     principal: str
-    """Whom the rule is about. A name without a type is a user: ``alice`` becomes ``User:alice``."""
+    """Whom the rule is about. A name without a type is a user: ``alice`` becomes ``User:alice``. A name with a
+    colon needs its ``User:``."""
     operation: str
     """Kafka's name of the operation, in any case, such as "read"."""
     resource: str
@@ -78,6 +80,14 @@ def _word(kind: type[IntEnum], text: str) -> IntEnum:
 
 def _principal(text: str) -> str:
     return text if ":" in text else f"User:{text}"
+
+
+def guess_principal(name: str) -> str:
+    """The principal for a name that a person has typed. ``system:serviceaccount:a:b`` is a user, ``Group:a`` is not.
+
+    ``Acl`` does not guess, because a stored ACL must be deleted, mirrored and restored exactly as it is.
+    """
+    return name if re.match(r"([A-Z][A-Za-z]*|user|group):", name) else f"User:{name}"
 
 
 def matches_no_topic(name: str, prefixed: bool) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import secrets
 from collections.abc import Iterable, Mapping
 from typing import Any, Unpack
@@ -11,9 +12,11 @@ import msgspec
 from logeion.wire import apis, scram
 from logeion.wire.errors import ConfigError, ResourceNotFoundError, for_code
 
-from ..acls import Acl, AclFilter, acl_of, fields_of, request_for
+from ..acls import Acl, AclFilter, acl_of, fields_of, guess_principal, request_for
 from .base import AdminBase
 from .controller import REQUEST
+
+log: logging.Logger = logging.getLogger("logeion.client")
 
 DESCRIBE_ACLS, CREATE_ACLS, DELETE_ACLS = 29, 30, 31
 DESCRIBE_QUOTAS, ALTER_QUOTAS, DESCRIBE_USERS, ALTER_USERS = 48, 49, 50, 51
@@ -91,29 +94,40 @@ class Access(AdminBase):
             await self._delete_credential(name, mechanism)
 
     async def delete_user(self, name: str) -> None:
-        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
-        deleted = [await self._delete_credential(name, mechanism) for mechanism in MECHANISMS]
-        if not any(deleted):
-            raise ResourceNotFoundError(f"there is no user {name!r}")
+        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError.
 
-    async def _delete_credential(self, name: str, mechanism: str) -> bool:
+        Logs a warning if the user has a password in ``sasl.users_file``, which then applies again.
+        """
+        for warning in await delete_user(self, name):
+            log.warning("%s", warning)
+
+    async def _delete_credential(self, name: str, mechanism: str) -> list[apis.AlterUserScramCredentialsResult]:
         old = apis.ScramCredentialDeletion(name, scram.NUMBERS[mechanism])
+        request = apis.AlterUserScramCredentialsRequest(deletions=[old], include_warnings=True)
         try:
-            await self._results(ALTER_USERS, apis.AlterUserScramCredentialsRequest(deletions=[old]), "results")
+            return await self._results(ALTER_USERS, request, "results")
         except ResourceNotFoundError:
-            return False
-        return True
+            return []
 
     async def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
         """The selected ACLs, sorted. Raises SecurityDisabledError if the broker has no authorizer."""
-        answer = checked_result(await self._controller.call(DESCRIBE_ACLS, request_for(selection)))
-        return sorted(acl_of(resource, entry) for resource in answer.resources for entry in resource.acls)
+        request = request_for(selection)
+        named = request.principal_filter
+        found: list[Acl] = []
+        # A name with a colon may be a user's name, or a whole principal.
+        for principal in {named, named and guess_principal(named)}:
+            request.principal_filter = principal
+            answer = checked_result(await self._controller.call(DESCRIBE_ACLS, request))
+            found += [acl_of(resource, entry) for resource in answer.resources for entry in resource.acls]
+        return sorted(found)
 
     async def create_acls(self, acls: Iterable[Acl]) -> None:
-        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
-        for some in _portions(acls):
-            request = apis.CreateAclsRequest([apis.AclCreation(*fields_of(acl)) for acl in some])
-            await self._results(CREATE_ACLS, request, "results")
+        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created.
+
+        Logs a warning for an ACL that Logeion will never apply, such as a denial for a super user.
+        """
+        for warning in await create_acls(self, acls):
+            log.warning("%s", warning)
 
     async def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:
         """Deletes exactly these ACLs, and returns those that existed. ``acls(…)`` finds ACLs to delete."""
@@ -166,6 +180,23 @@ class Access(AdminBase):
             return [checked_result(result) for result in getattr(answer, field)]
 
         return await self._cluster.retrying(ask, what=REQUEST)
+
+
+async def create_acls(admin: Access, acls: Iterable[Acl]) -> list[str]:
+    """``Admin.create_acls`` for the command and the console: returns the broker's warnings."""
+    warnings: set[str] = set()
+    for some in _portions(acls):
+        request = apis.CreateAclsRequest([apis.AclCreation(*fields_of(acl)) for acl in some], include_warnings=True)
+        warnings.update(result.warning for result in await admin._results(CREATE_ACLS, request, "results"))
+    return sorted(warnings - {""})
+
+
+async def delete_user(admin: Access, name: str) -> list[str]:
+    """``Admin.delete_user`` for the command and the console: returns the broker's warnings."""
+    results = [result for mechanism in MECHANISMS for result in await admin._delete_credential(name, mechanism)]
+    if not results:
+        raise ResourceNotFoundError(f"there is no user {name!r}; a user of sasl.users_file is deleted in that file")
+    return [result.warning for result in results if result.warning]
 
 
 def _portions(acls: Iterable[Acl]) -> list[list[Acl]]:

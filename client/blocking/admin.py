@@ -228,7 +228,10 @@ class Admin:
         self._run(self._core.set_user(name, password, mechanisms=mechanisms, iterations=iterations))
 
     def delete_user(self, name: str) -> None:
-        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError."""
+        """Deletes the user's credentials; ACLs, quotas and open connections stay. Raises ResourceNotFoundError.
+
+        Logs a warning if the user has a password in ``sasl.users_file``, which then applies again.
+        """
         self._run(self._core.delete_user(name))
 
     def acls(self, **selection: Unpack[AclFilter]) -> list[Acl]:
@@ -236,7 +239,10 @@ class Admin:
         return self._run(self._core.acls(**selection))
 
     def create_acls(self, acls: Iterable[Acl]) -> None:
-        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created."""
+        """Creates the ACLs that do not exist yet. After an error, some of the other ACLs may have been created.
+
+        Logs a warning for an ACL that Logeion will never apply, such as a denial for a super user.
+        """
         self._run(self._core.create_acls(acls))
 
     def delete_acls(self, acls: Iterable[Acl]) -> list[Acl]:

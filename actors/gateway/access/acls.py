@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from itertools import groupby
+from itertools import chain, groupby
 
 from logeion.wire import apis
 from logeion.wire.acls import CLUSTER_NAME, Operation, PatternType, Permission, ResourceType
@@ -15,7 +15,7 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import in_order, paced
 from ..port.connection import Exchange
 from . import cluster_refusals
-from .changes import alter_each, check_count, check_name, commit
+from .changes import SHOWN_MAX, alter_each, check_count, check_name, commit, log_change
 from .guards import failed
 
 
@@ -41,9 +41,13 @@ def _filter(asked: apis.DescribeAclsRequest | apis.DeleteAclsFilter) -> AclFilte
     return found
 
 
-def _creation(asked: apis.AclCreation) -> list[SecurityRecord]:
+def _read_acl(asked: apis.AclCreation) -> Acl:
     pattern = asked.resource_type, asked.resource_pattern_type, asked.resource_name
-    acl = Acl(*pattern, asked.principal, asked.host, asked.operation, asked.permission_type)
+    return Acl(*pattern, asked.principal, asked.host, asked.operation, asked.permission_type)
+
+
+def _creation(asked: apis.AclCreation) -> list[SecurityRecord]:
+    acl = _read_acl(asked)
     if _words(acl) & {"ANY", "MATCH"}:
         raise InvalidRequestError("ANY and MATCH are for filters; an ACL cannot have them")
     check_name("the resource's name", acl.name)
@@ -85,7 +89,36 @@ async def create_acls(
     except KafkaError as error:
         return cluster_refusals.create_acls(request, error)
     results = await alter_each(cluster, request.creations, _creation)
-    return apis.CreateAclsResponse(results=[apis.AclCreationResult(*result) async for result in paced(results)])
+    response = apis.CreateAclsResponse()
+    async for asked, (code, message) in paced(zip(request.creations, results, strict=True)):
+        result = apis.AclCreationResult(code, message)
+        if not code:
+            acl = _read_acl(asked)
+            log_change(exchange, f"created the ACL: {_format_acl(acl)}")
+            if request.include_warnings:
+                result.warning = _explain_no_effect(cluster, acl)
+        response.results.append(result)
+    return response
+
+
+def _explain_no_effect(cluster: ClusterView, acl: Acl) -> str:
+    """Why the authorizer will never apply this ACL; empty if it will."""
+    if not acl.principal.startswith("User:"):
+        return f"an ACL for {acl.principal[:SHOWN_MAX]!r} has no effect: each client's principal begins with 'User:'"
+    if acl.permission == Permission.DENY and acl.principal in cluster.config.acls.super_users:
+        return (
+            f"a denial has no effect on the super user {acl.principal[:SHOWN_MAX]!r}: remove it from acls.super_users "
+            "on every node, and restart the nodes"
+        )
+    return ""
+
+
+def _format_acl(acl: Acl) -> str:
+    prefix = "prefix " if acl.pattern_type == PatternType.PREFIXED else ""
+    return (
+        f"{Permission(acl.permission).name} {acl.principal!r} at {acl.host!r} to {Operation(acl.operation).name} "
+        f"{ResourceType(acl.resource_type).name.lower()} {prefix}{acl.name!r}"
+    )
 
 
 def _deleted(acl: Acl) -> apis.DeleteAclsMatchingAcl:
@@ -107,6 +140,8 @@ async def delete_acls(
         )
     except KafkaError as error:
         return cluster_refusals.delete_acls(request, error)
+    async for acl in paced(chain.from_iterable(reply.deleted)):
+        log_change(exchange, f"deleted the ACL: {_format_acl(acl)}")
     results = [
         apis.DeleteAclsFilterResult(0, None, [_deleted(acl) async for acl in paced(acls)])
         async for acls in paced(reply.deleted)

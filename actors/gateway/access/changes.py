@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from typing import TypeVar
 
@@ -13,6 +14,9 @@ from ...metadata.security import SecurityRecord
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import paced
 from ..core.requests import Deadline, ask_applied, error_text
+from ..port.connection import Exchange
+
+log: logging.Logger = logging.getLogger(__name__)
 
 Item = TypeVar("Item")
 Reply = TypeVar("Reply", m.SecurityAltered, m.AclsDeleted)
@@ -23,6 +27,8 @@ TIMEOUT_S = 15.0
 # The most items of one request, as in Kafka, and the most characters of a name.
 ITEMS_MAX = 10_000
 NAME_MAX = 4_096
+# The most characters of a name in a warning.
+SHOWN_MAX = 255
 
 
 def check_name(what: str, name: str, error: type[KafkaError] = InvalidRequestError) -> None:
@@ -35,6 +41,12 @@ def check_count(items: Sequence[object]) -> None:
     """Raise PolicyViolationError for too many items in one request."""
     if len(items) > ITEMS_MAX:
         raise PolicyViolationError(f"{len(items)} changes in one request, {ITEMS_MAX} are allowed: split the request")
+
+
+def log_change(exchange: Exchange, change: str) -> None:
+    """Log who has made this change. Names in ``change`` must be quoted, so that they cannot forge a line."""
+    connection = exchange.connection
+    log.info("%r at %s has %s", connection.principal, connection.peer[0], change)
 
 
 async def commit(cluster: ClusterView, message: m.Message, expected: type[Reply]) -> Reply:

@@ -15,7 +15,8 @@ from ...metadata.security import CredentialChanged, ScramCredential, SecurityRec
 from ...runtime.cluster.cluster_view import ClusterView
 from ..core.pace import counted, in_order, paced
 from ..port.connection import Exchange
-from .changes import alter_each, check_name
+from ..port.passwords import read_users
+from .changes import SHOWN_MAX, alter_each, check_name, log_change
 from .guards import failed
 
 Alteration = apis.ScramCredentialDeletion | apis.ScramCredentialUpsertion
@@ -58,7 +59,29 @@ async def alter_user_scram_credentials(
         by_user.setdefault(asked.name, []).append(asked)
     results = zip(by_user, await alter_each(cluster, [*by_user.values()], _records), strict=True)
     rows = [apis.AlterUserScramCredentialsResult(user, *result) async for user, result in paced(results)]
+    changed = [row async for row in paced(rows) if not row.error_code]
+    async for row in paced(changed):
+        asked = by_user[row.user][0]
+        verb = "set" if isinstance(asked, apis.ScramCredentialUpsertion) else "deleted"
+        log_change(exchange, f"{verb} the {MECHANISMS[asked.mechanism]} password of user {row.user!r}")
+    if request.include_warnings and request.deletions:
+        await _warn_of_users_file(cluster, changed)
     return apis.AlterUserScramCredentialsResponse(results=rows)
+
+
+async def _warn_of_users_file(cluster: ClusterView, rows: list[apis.AlterUserScramCredentialsResult]) -> None:
+    """A password in the file applies again once its user has none in the metadata log."""
+    try:
+        in_file, can = set(read_users(cluster.config.sasl.users_file)), "can"
+    except errors.ConfigError:
+        # Logins go on with the file's earlier content.
+        in_file, can = {row.user for row in rows}, "may"
+    async for row in paced(rows):
+        if row.user in in_file and row.user not in cluster.image.security.credentials:
+            row.warning = (
+                f"user {row.user[:SHOWN_MAX]!r} {can} still log in, with the password in sasl.users_file: remove its "
+                "line from that file on every node"
+            )
 
 
 async def describe_user_scram_credentials(

@@ -40,7 +40,7 @@ class Passwords:
     """Finds accounts. The file counts only for a user without any credential in the log. Raises ``ConfigError``."""
 
     def __init__(self, users_file: str) -> None:
-        self._file = Watched([users_file], partial(_read_users, users_file))
+        self._file = Watched([users_file], partial(read_users, users_file))
 
     def account(self, image: MetadataImage, user: str, mechanism: str | None = None) -> Account:
         """The user's account for this mechanism, or for any.
@@ -74,7 +74,8 @@ def _derived(mechanism: str, password: str, salt: bytes, iterations: int) -> scr
     return scram.credential(mechanism, scram.salted_password(mechanism, password, salt, iterations), salt, iterations)
 
 
-def _read_users(name: str) -> dict[str, str]:
+def read_users(name: str) -> dict[str, str]:
+    """The passwords in this users file; none without a file. Raises ``ConfigError``."""
     if not name:
         return {}
     return parse_users(read_file("sasl.users_file", name, secret=not is_mounted_secret(name)), name)

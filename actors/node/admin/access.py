@@ -5,8 +5,10 @@ from __future__ import annotations
 from typing import Annotated
 
 from msgspec import Meta
+from msgspec.structs import replace
 
-from logeion.client.acls import Acl, matches_no_host, matches_no_topic
+from logeion.client.acls import Acl, guess_principal, matches_no_host, matches_no_topic
+from logeion.client.admin import access
 from logeion.client.admin.admin import Admin
 from logeion.client.net.cluster import Cluster
 from logeion.console.routes import Call, HttpError
@@ -95,8 +97,10 @@ async def delete_user(kafka: Kafka, call: Call) -> object:
     asked = call.body(Destroying)
     asked.check_confirmed("this deletes the user's password")
     text = f"deleted user {asked.name!r}"
-    await kafka.change(call, lambda cluster: Admin(cluster).delete_user(asked.name), "user_deleted", text)
-    return {}
+    warnings = await kafka.change(
+        call, lambda cluster: access.delete_user(Admin(cluster), asked.name), "user_deleted", text
+    )
+    return {"warnings": warnings} if warnings else {}
 
 
 def _acls_of(call: Call) -> tuple[list[ExactAcl], str]:
@@ -122,11 +126,12 @@ async def create_acls(kafka: Kafka, call: Call) -> object:
         if matches_no_host(acl.host):
             raise HttpError(400, f"no client has the host {acl.host!r}", "write an IP address or a network")
 
-    async def work(cluster: Cluster) -> None:
-        await Admin(cluster).create_acls(named)
+    async def work(cluster: Cluster) -> list[str]:
+        meant = [replace(acl, principal=guess_principal(acl.principal)) for acl in named]
+        return await access.create_acls(Admin(cluster), meant)
 
-    await kafka.change(call, work, "acls_created", f"created ACLs ({text})", in_parts=len(named) > 1)
-    return {}
+    warnings = await kafka.change(call, work, "acls_created", f"created ACLs ({text})", in_parts=len(named) > 1)
+    return {"warnings": warnings} if warnings else {}
 
 
 async def delete_acls(kafka: Kafka, call: Call) -> object:

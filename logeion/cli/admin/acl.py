@@ -122,10 +122,13 @@ def _create(user: str, operations: list[str], options: dict[str, Any], *, deny: 
         raise click.UsageError(f"--host {host!r}: write an IP address or a network, not a name")
 
     async def work(admin: Admin) -> list[Acl]:
-        from logeion.client.acls import Acl
+        from logeion.client.acls import Acl, guess_principal
+        from logeion.client.admin.access import create_acls
 
-        acls = [Acl(user, *acl, options["prefixed"] and acl[1] != "cluster", deny, host) for acl in wanted]
-        await admin.create_acls(acls)
+        principal = guess_principal(user)
+        acls = [Acl(principal, *acl, options["prefixed"] and acl[1] != "cluster", deny, host) for acl in wanted]
+        for warning in await create_acls(admin, acls):
+            note(f"warning: {warning}")
         return acls
 
     _print(run_admin(options["bootstrap"], options["timeout_s"], work), options["output"])
@@ -150,7 +153,7 @@ def allow(user: str, operations: list[str], **options: Any) -> None:
 @click.argument("operations", callback=_operations)
 @_acl_options
 def deny(user: str, operations: list[str], **options: Any) -> None:
-    """Deny USER (or *) the OPERATIONS, whatever other ACLs allow."""
+    """Deny USER (or *) the OPERATIONS, whatever other ACLs allow. No ACL restricts a super user."""
     _create(user, operations, options, deny=True)
 
 

@@ -21,10 +21,11 @@ from logeion.cli.kit.common import (
     yes_option,
 )
 from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import person_at_stdin, say
+from logeion.cli.kit.terminal import note, person_at_stdin, say
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
+    from logeion.client.net.cluster import Cluster
 
 MECHANISMS = ("SCRAM-SHA-256", "SCRAM-SHA-512")
 PASSWORD_MAX = 4_096
@@ -73,7 +74,8 @@ def _set(name: str, mechanism: str | None, iterations: int, bootstrap: str, time
         if new and exists:
             raise CliError(f"user {name!r} exists already", f"`{again('user password NAME')}` changes the password")
         if not new and not exists:
-            raise CliError(f"there is no user {name!r}", f"`{again('user ls')}` lists the users", NOT_FOUND)
+            hint = f"`{again('user ls')}` lists the users; a password in sasl.users_file is changed in that file"
+            raise CliError(f"there is no user {name!r}", hint, NOT_FOUND)
         await admin.set_user(name, secret, mechanisms=[mechanism] if mechanism else MECHANISMS, iterations=iterations)
 
     run_admin(bootstrap, timeout_s, work)
@@ -113,8 +115,13 @@ def ls(output: str, bootstrap: str, timeout_s: float) -> None:
 @output_option
 @connection_options
 def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Delete users. Their ACLs, quotas and open connections stay."""
+    """Delete users. Their ACLs, quotas and open connections stay, and so does a password in sasl.users_file."""
+    from logeion.client.admin.access import delete_user
     from logeion.client.admin.admin import Admin
 
+    async def work(cluster: Cluster, name: str) -> None:
+        for warning in await delete_user(Admin(cluster), name):
+            note(f"warning: {warning}")
+
     confirm(f"Delete {', '.join(names)}?", yes, unattended=True)
-    delete_each(names, lambda cluster, name: Admin(cluster).delete_user(name), output, bootstrap, timeout_s)
+    delete_each(names, work, output, bootstrap, timeout_s)

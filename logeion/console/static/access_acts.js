@@ -23,6 +23,10 @@ export const QUOTAS = {
 const ENTITIES = { user: "user", client_id: "client id", ip: "address" };
 const DEFAULT = "<default>";
 
+function addWarnings(text, { warnings = [] }) {
+  return [text, ...warnings.map((warning) => `Warning: ${warning}.`)].join(" ");
+}
+
 /** Creates a user, or changes the password of the user `known`. */
 export function setPassword(known) {
   const secret = { type: "password", required: true, autocomplete: "new-password", half: true };
@@ -58,8 +62,7 @@ export function deleteUser(name) {
     verb: "Delete user",
     command: (logeion) => logeion("user delete", [name]),
     async send({ confirm }) {
-      await post("user/delete", { name, confirm });
-      return `Deleted ${name}.`;
+      return addWarnings(`Deleted ${name}.`, await post("user/delete", { name, confirm }));
     },
   });
 }
@@ -97,8 +100,8 @@ export function addAcl() {
     async send({ verb, user, words, host, ...resource }) {
       if (!words.length) throw new Error("choose at least one operation");
       const common = { principal: user, deny: verb === "deny", host: host || "*", ...resource };
-      await post("acl/create", { acls: words.map((operation) => ({ ...common, operation })) });
-      return `Added ${plural(words.length, "ACL")}.`;
+      const answer = await post("acl/create", { acls: words.map((operation) => ({ ...common, operation })) });
+      return addWarnings(`Added ${plural(words.length, "ACL")}.`, answer);
     },
   });
 }

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from ..fields import Bytes, Int8, Int16, Int32, Int64, Since, String, Struct
+from ..fields import OWN_TAG, Bool, Bytes, Int8, Int16, Int32, Int64, Since, String, Struct, Tagged
 
 
 class SaslHandshakeRequest(Struct):
@@ -90,6 +90,8 @@ class CreateAclsRequest(Struct):
     """Key 30, versions 1-3, flexible from 2."""
 
     creations: list[AclCreation] = []
+    # Only Logeion: say in each result why the change lacks its usual effect.
+    include_warnings: Annotated[Bool, Since(2), Tagged(OWN_TAG)] = False
 
 
 class AclCreationResult(Struct):
@@ -97,6 +99,7 @@ class AclCreationResult(Struct):
 
     error_code: Int16 = 0
     error_message: String | None = ""
+    warning: Annotated[String, Since(2), Tagged(OWN_TAG)] = ""
 
 
 class CreateAclsResponse(Struct):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from ..fields import Bool, Bytes, Float64, Int8, Int16, Int32, String, Struct
+from typing import Annotated
+
+from ..fields import OWN_TAG, Bool, Bytes, Float64, Int8, Int16, Int32, String, Struct, Tagged
 
 
 class QuotaComponent(Struct):
@@ -151,6 +153,8 @@ class AlterUserScramCredentialsRequest(Struct):
 
     deletions: list[ScramCredentialDeletion] = []
     upsertions: list[ScramCredentialUpsertion] = []
+    # Only Logeion: say in each result why the change lacks its usual effect.
+    include_warnings: Annotated[Bool, Tagged(OWN_TAG)] = False
 
 
 class AlterUserScramCredentialsResult(Struct):
@@ -159,6 +163,7 @@ class AlterUserScramCredentialsResult(Struct):
     user: String = ""
     error_code: Int16 = 0
     error_message: String | None = None
+    warning: Annotated[String, Tagged(OWN_TAG)] = ""
 
 
 class AlterUserScramCredentialsResponse(Struct):
