@@ -127,7 +127,7 @@ def api_rows(
         ),
         "ConsumerGroupDescribe": ApiRow(partial(consumer_group_describe, groups), group_rules.consumer_group_describe),
         "DescribeGroups": ApiRow(partial(describe_groups, groups), group_rules.describe_groups),
-        "ListGroups": ApiRow(partial(list_groups, groups), group_rules.list_groups),
+        "ListGroups": ApiRow(partial(list_groups, cluster, groups), group_rules.list_groups),
         "DeleteGroups": ApiRow(
             partial(delete_groups, groups, partial(forget_progress, queues)), group_rules.delete_groups
         ),

@@ -2,43 +2,101 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import contextlib
+from collections.abc import Callable, Iterable
+from typing import cast
 
-from logeion.wire.errors import GroupAuthorizationFailedError, GroupIdNotFoundError
+from logeion.wire import apis, errors
 from logeion.wire.receipts import is_receipt
+from logeion.wire.schema.groups import HiddenReaders
 
 from ..consumer.scan import for_each
 from ..net.cluster import Cluster
 from .admin import Admin
+from .groups import LIST_GROUPS, GroupListing
 from .queues import SHARE
 
+# Idle groups cause only a warning, so no more than these are read.
+IDLE_MAX = 1_000
+_HIDDEN = "groups that this user may not describe"
 
-async def harms_of(cluster: Cluster, name: str, topics: Iterable[str]) -> list[str]:
-    """What else a second copy of a job of queue ``name`` would do in these topics. Raises LogeionError."""
-    admin = Admin(cluster)
-    readers = (listed for listed in await admin.groups() if listed.group != name and not is_receipt(listed.group))
-    kinds = {listed.group: listed.kind.lower() for listed in readers}
 
-    async def topics_of(group: str) -> set[str]:
-        try:
-            if kinds[group] == SHARE:
-                return {where.topic for where in await admin.queue_backlog(group)}
-            members = (await admin.group(group)).members
-            assigned = (where for member in members for where in member.partitions)
-            return {where.topic for where in (*await admin.group_offsets(group), *assigned)}
-        except (GroupIdNotFoundError, GroupAuthorizationFailedError):
-            return set()
+async def harms_of(
+    cluster: Cluster, name: str, topics: Iterable[str], warn: Callable[[str], object] = lambda text: None
+) -> list[str]:
+    """What else a second copy of a job of queue ``name`` would do in these topics. Raises LogeionError.
 
-    async def note(group: str) -> None:
-        read[group] = await topics_of(group)
+    ``warn`` gets what is no reason to refuse: idle readers, and readers that could not be looked for.
+    """
+    admin, targets = Admin(cluster), sorted(topics)
+    if not targets:
+        return []
+    groups = [listed for listed in await admin.groups() if listed.group != name and not is_receipt(listed.group)]
+    if (idle_count := sum(group.idle for group in groups)) > IDLE_MAX:
+        warn(f"{idle_count} idle groups were not checked, and may get the jobs a second time")
+        groups = [group for group in groups if not group.idle]
+    read: dict[GroupListing, set[str] | None] = {}
 
-    read = {group: set[str]() for group in kinds}
-    await for_each(kinds, note)
+    async def note(group: GroupListing) -> None:
+        read[group] = await _find_topics(admin, group)
+
+    await for_each(groups, note)
+    by_broker = await _ask_for_hidden_readers(cluster, targets)
     harms = []
-    for topic in sorted(topics):
-        if others := [group for group in read if topic in read[group]]:
-            harms.append(f"other groups of topic {topic!r} would get the jobs a second time ({', '.join(others[:10])})")
+    for topic in targets:
+        readers = [group for group in groups if topic in (read[group] or ())]
+        hidden = [rows[topic] for rows in by_broker if topic in rows]
+        active = [group.group for group in readers if not group.idle][:10]
+        if active := active + [_HIDDEN] * any(row.active for row in hidden):
+            harms.append(f"other groups of topic {topic!r} would get the jobs a second time ({', '.join(active)})")
+        idle = [group.group for group in readers if group.idle][:10]
+        if idle := idle + [_HIDDEN] * any(row.idle for row in hidden):
+            warn(f"idle groups of topic {topic!r} may get the jobs a second time ({', '.join(idle)})")
+        if len(hidden) < len(by_broker) and (None in read.values() or not await _lists_all_groups(admin)):
+            warn(f"a broker cannot tell whether {_HIDDEN} read topic {topic!r}; they would get the jobs a second time")
         settings = {setting.name: setting.value or "" for setting in await admin.topic_configs(topic)}
         if "compact" in settings.get("cleanup.policy", ""):
             harms.append(f"topic {topic!r} is compacted, so an old job would replace the newest record of its key")
     return harms
+
+
+async def _find_topics(admin: Admin, group: GroupListing) -> set[str] | None:
+    """The topics that this group reads; None if the user may not describe the group."""
+    try:
+        if group.kind.lower() == SHARE:
+            return {where.topic for where in await admin.queue_backlog(group.group)}
+        members = (await admin.group(group.group)).members
+        assigned = (where for member in members for where in member.partitions)
+        return {where.topic for where in (*await admin.group_offsets(group.group), *assigned)}
+    except errors.GroupIdNotFoundError:
+        return set()
+    except errors.GroupAuthorizationFailedError:
+        return None
+
+
+async def _ask_for_hidden_readers(cluster: Cluster, topics: list[str]) -> list[dict[str, HiddenReaders]]:
+    """Each broker's answer, by topic. Those of Kafka and of Logeion 0.3.0 are empty."""
+    # The filter keeps the list of groups out of the response.
+    request = apis.ListGroupsRequest(states_filter=["Dead"], hidden_readers_of=topics)
+
+    async def ask() -> list[dict[str, HiddenReaders]]:
+        await cluster.refresh(())
+        found = []
+        for node in list(cluster.metadata.brokers):
+            answer = cast(apis.ListGroupsResponse, await cluster.call(LIST_GROUPS, request, node=node))
+            if answer.error_code:
+                raise errors.for_code(answer.error_code)(f"the groups of broker {node}")
+            found.append({row.topic: row for row in answer.hidden_readers})
+        return found
+
+    return await cluster.retrying(ask, what="the readers of the topics")
+
+
+async def _lists_all_groups(admin: Admin) -> bool:
+    """The whole list of groups needs the same permission as the list of ACLs."""
+    try:
+        with contextlib.suppress(errors.SecurityDisabledError):
+            await admin.acls(resource="cluster")
+    except errors.KafkaError:
+        return False
+    return True

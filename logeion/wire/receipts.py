@@ -8,12 +8,23 @@ import re
 # The group of a redrive remembers the dead letters that were sent back.
 REDRIVE_PREFIX = "logeion-redrive-"
 _PREFIX = "logeion-produce-"
-_NAME = re.compile(_PREFIX + "[0-9a-f]{32}")
+_NAME = re.compile(_PREFIX + r"(?:.+\.)?[0-9a-f]{32}")
+# A longer name of a topic is cut, so that the name of its receipt has less than 255 characters.
+_TOPIC_MAX = 200
 
 
 def receipt_name(digest: bytes, topic: str, topic_id: str) -> str:
-    """The group for the input with this SHA-256. A topic that was deleted and created again gets other names."""
-    return _PREFIX + hashlib.sha256(digest + f"{topic} {topic_id}".encode()).hexdigest()[:32]
+    """The group for the input with this SHA-256. A topic that was deleted and created again gets other names.
+
+    The topic comes first, so that an ACL can give a team only the receipts of its own topics.
+    """
+    key = hashlib.sha256(digest + f"{topic} {topic_id}".encode()).hexdigest()[:32]
+    return f"{_PREFIX}{topic[:_TOPIC_MAX]}.{key}"
+
+
+def old_receipt_name(name: str) -> str:
+    """The name under which releases up to 0.3.0 know this receipt."""
+    return _PREFIX + name[-32:]
 
 
 def is_receipt(group: str) -> bool:

@@ -8,10 +8,12 @@ from logeion.wire import apis
 from logeion.wire.errors import GroupIdNotFoundError, InvalidGroupIdError, KafkaError
 
 from ... import messages as m
+from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.permissions import GROUP, NOT_ASKED
 from ..core.pace import paced
 from ..core.requests import Deadline, each, each_once
 from ..port.connection import Exchange
+from .hidden_readers import find_hidden_readers
 from .routing import Groups
 
 TIMEOUT_S = 15.0
@@ -81,15 +83,20 @@ async def describe_groups(
     return apis.DescribeGroupsResponse(groups=await each_once(request.groups, describe))
 
 
-async def list_groups(groups: Groups, exchange: Exchange, request: apis.ListGroupsRequest) -> apis.ListGroupsResponse:
+async def list_groups(
+    cluster: ClusterView, groups: Groups, exchange: Exchange, request: apis.ListGroupsRequest
+) -> apis.ListGroupsResponse:
     """Handler of ListGroups: the groups of the offsets partitions this node leads, by state (KIP-518) and type."""
+    deadline, rights = Deadline(TIMEOUT_S), exchange.connection.rights
     try:
-        entries = await groups.ask_all(m.ListGroups(), Deadline(TIMEOUT_S))
+        entries = await groups.ask_all(m.ListGroups(), deadline)
+        hidden = await find_hidden_readers(cluster, groups, rights, entries, request.hidden_readers_of, deadline)
     except KafkaError as error:
         return apis.ListGroupsResponse(error_code=error.code)
     states = {state.lower() async for state in paced(request.states_filter)}
     types = {kind.lower() async for kind in paced(request.types_filter)}
     return apis.ListGroupsResponse(
+        hidden_readers=hidden,
         groups=[
             apis.ListedGroup(
                 group_id=group.group,
@@ -100,7 +107,7 @@ async def list_groups(groups: Groups, exchange: Exchange, request: apis.ListGrou
             )
             async for group in paced(sorted(entries, key=lambda entry: entry.group))
             if (not states or group.state.lower() in states) and (not types or group.group_type in types)
-        ]
+        ],
     )
 
 

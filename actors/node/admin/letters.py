@@ -75,7 +75,12 @@ async def redrive(kafka: Kafka, call: Call) -> object:
     result = await kafka.read(call, lambda cluster: send(cluster, asked.limit, dry_run=True))
     for topic in result.sent:
         kafka.users.need_named(call, WRITE, TOPIC, topic)
-    if not asked.force and (harms := await kafka.read(call, lambda cluster: harms_of(cluster, name, result.sent))):
+    warnings: list[str] = []
+
+    async def find_harms(cluster: Cluster) -> list[str]:
+        return await harms_of(cluster, name, result.sent, warnings.append)
+
+    if not asked.force and (harms := await kafka.read(call, find_harms)):
         raise HttpError(409, "; ".join(harms), "force it, or name a topic that only this queue reads")
     planned = sum(result.sent.values()) + result.empty
     if done := bool(planned) and not asked.dry_run:
@@ -84,4 +89,4 @@ async def redrive(kafka: Kafka, call: Call) -> object:
             call, lambda cluster: send(cluster, planned), "queue_redriven", text, in_parts=True, group=name
         )
     rows = [{"topic": topic, "jobs": jobs} for topic, jobs in sorted(result.sent.items())]
-    return {"done": done, "rows": rows, "empty": result.empty}
+    return {"done": done, "rows": rows, "empty": result.empty, **({"warnings": warnings} if warnings else {})}

@@ -326,7 +326,7 @@ def redrive(
         admin = Admin(cluster)
         await _existing(admin, name)
         found = await admin.redrive_queue(name, to=topic, limit=limit, dry_run=True)
-        return found, [] if force else await harms_of(cluster, name, found.sent)
+        return found, [] if force else await harms_of(cluster, name, found.sent, lambda text: note(f"warning: {text}"))
 
     result, harms = run_client(bootstrap, timeout_s, plan)
     if harms:

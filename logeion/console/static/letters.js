@@ -41,9 +41,10 @@ export function lettersPage({ parameters: { name } }) {
 function redrive(name) {
   const ask = (values, more) => post("queue/redrive", { name, ...values, to: values.to || null, ...more });
   async function preview(values) {
-    const { rows, empty: gone } = await ask(values, { dry_run: true });
+    const { rows, empty: gone, warnings = [] } = await ask(values, { dry_run: true });
     if (gone) rows.push({ topic: "none: no copy, and the original is gone", jobs: gone });
     if (!rows.length) throw new Error("this queue has no new dead letters");
+    rows.push(...warnings.map((warning) => ({ topic: `Warning: ${warning}`, jobs: null })));
     return { rows, columns: PREVIEW };
   }
   act({

@@ -202,6 +202,8 @@ class ListGroupsRequest(Struct):
     types_filter: Annotated[list[String], Since(5)] = []
     # Only Logeion: set ``ListedGroup.idle``.
     include_idle: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
+    # Only Logeion: which of these topics are read by groups that the client may not describe?
+    hidden_readers_of: Annotated[list[String], Since(3), Tagged(OWN_TAG + 1)] = []
 
 
 class ListedGroup(Struct):
@@ -214,12 +216,24 @@ class ListedGroup(Struct):
     idle: Annotated[Bool, Since(3), Tagged(OWN_TAG)] = False
 
 
+class HiddenReaders(Struct):
+    """Only Logeion: an element of ``ListGroupsResponse.hidden_readers``.
+
+    ``active``: a hidden group that is not idle reads the topic. ``idle``: an idle one does, or too many are idle.
+    """
+
+    topic: String = ""
+    active: Bool = False
+    idle: Bool = False
+
+
 class ListGroupsResponse(Struct):
     """Key 16, versions 0-5, flexible from 3."""
 
     throttle_time_ms: Annotated[Int32, Since(1)] = 0
     error_code: Int16 = 0
     groups: list[ListedGroup] = []
+    hidden_readers: Annotated[list[HiddenReaders], Since(3), Tagged(OWN_TAG)] = []
 
 
 class DeleteGroupsRequest(Struct):
