@@ -23,6 +23,8 @@ SAMPLE_LINES = 200
 WAITING_MAX = 1_000_000
 # So many lines are read together, column by column, if all are plain data.
 BLOCK_MIN, BLOCK_MAX = 8, 200
+# A skipped total that is no sum may be data. A note names up to this number of them.
+UNEQUAL_NAMED = 20
 
 
 class Row(NamedTuple):
@@ -81,12 +83,11 @@ class Reader:
         self._converters: list[tuple[str, Callable[[str], Any]]] = []
         self._key: str | None = None
         self._totals: Totals | None = None
-        self._unequal: CsvError | None = None  # a row was left out as a total, which is credible only at the end
         self._waiting: deque[Row] = deque()
         self._waited = 0
         self._doubt: CsvError | None = None  # why the first waiting row waits
         self._noted: Counter[str] = Counter()
-        self._first_noted: dict[str, str] = {}
+        self._named_rows: dict[str, list[str]] = {}
 
     def settings(self) -> dict[str, Any]:
         """How the file has been read so far, guessed or not. The keys are names of ``Options``."""
@@ -119,7 +120,9 @@ class Reader:
             if self._doubt is not None:
                 raise self._doubt
             for what, count in self._noted.items():
-                self.notes.append(f"{what}: {self._first_noted[what]}" + (f" and {count - 1:,} more" * (count > 1)))
+                named = self._named_rows[what]
+                more = count - len(named)
+                self.notes.append(f"{what}: {', '.join(named)}" + f" and {more:,} more" * (more > 0))
             self.notes += self._cells.notes()
 
     def _one_by_one(self, lines: list[str], layout: Layout, last: bool) -> Iterator[Row]:
@@ -269,8 +272,6 @@ class Reader:
             if may_have_label(text) and self._is_total(self._totals, cells, record, layout):
                 self._totals.left_out()
                 return None
-            if self._unequal is not None:
-                raise self._unequal
             if self._totals.summing:
                 self._totals.add(cells)
         if len(cells) not in layout.widths:
@@ -302,15 +303,8 @@ class Reader:
             raise self._error(f"{shown(label)} looks like a row of totals", hint, cells.index(label))
         if verdict is Verdict.TOTAL:
             self._note("left out as a total", record)
-            return True
-        self._unequal = self._error(
-            f"{shown(label)} looks like a row of totals, but is not the sum of the rows above",
-            f"if it is a total, add --skip-row {self._number}; else use --totals keep, and --skip-row for each total",
-            cells.index(label),
-        )
-        if verdict is Verdict.DATED:
-            raise self._unequal
-        self._note("left out as a total, although it is not the sum of the rows above", record)
+        else:
+            self._note("left out as a total, although it is not the sum of the rows above", record, UNEQUAL_NAMED)
         return True
 
     def _by_position(self, text: str) -> list[str] | None:
@@ -368,9 +362,10 @@ class Reader:
             )
         return doubt or Row(cells, key, row.number, row.line)
 
-    def _note(self, what: str, record: Record) -> None:
+    def _note(self, what: str, record: Record, most_named: int = 1) -> None:
         self._noted[what] += 1
-        self._first_noted.setdefault(what, f"row {self._number} ({shown(record.text.strip())})")
+        if self._noted[what] <= most_named:
+            self._named_rows.setdefault(what, []).append(f"row {self._number} ({shown(record.text.strip())})")
 
     def _unsplit(self, cause: str) -> CsvError:
         if cause == TOO_MANY:

@@ -31,7 +31,6 @@ class Verdict(Enum):
 
     TOTAL = auto()
     UNEQUAL = auto()  # has only a label and figures, but these are not the sums
-    DATED = auto()  # the same, and it has a date, as a payment does
     DOUBTFUL = auto()  # counts as data
 
 
@@ -94,7 +93,7 @@ class Totals:
             # The rows above may be rounded.
             if unknown or gaps or label.lower() not in ("total", "sum") or self._matches(figures, 0.02):
                 return Verdict.TOTAL, label
-            return Verdict.DATED if any(map(_DAY.match, figures.values())) else Verdict.UNEQUAL, label
+            return Verdict.UNEQUAL, label
         starred = label[0] == "*"
         matches = self._matches(figures, 1e-9)
         every = len(matches) == len(figures) and any(value for _, value in matches)

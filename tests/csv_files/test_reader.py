@@ -181,12 +181,19 @@ def test_totals_are_skipped_and_data_is_not(text):
     assert sum(row["n"] for row in rows(text, totals="skip", types={"n": "number"})) == 15
 
 
+@pytest.mark.parametrize("middle", ["7", "1.2.2030"])
+def test_skipped_totals_that_are_no_sums_are_named(middle):
+    notes, text = [], f"a,d,n\nx,{middle},40\ny,{middle},40\nTOTAL,{middle},55\n"
+    found = rows(text + text[6:] * 21, notes, totals="skip")
+    assert [row["a"] for row in found] == ["x", "y"] * 22
+    [note] = notes
+    assert "not the sum of the rows above: row 4 (" in note and "row 7 (" in note and note.endswith("and 2 more")
+
+
 @pytest.mark.parametrize(
     ("text", "options", "said"),
     [
         ("a,n,c\nx,10,EUR\ny,5,EUR\nTotal,15,EUR\n", {}, "row 4, .*--totals skip"),
-        ("a,n\nShell,40\nTOTAL,55\nAral,30\n", {"totals": "skip"}, "row 3, .*not the sum"),
-        ("a,d,n\nShell,1.2.2030,40\nTOTAL,2.2.2030,55\n", {"totals": "skip"}, "row 3, .*not the sum"),
         ("Report:,News\nOwner:,Sales\n\nname,town\nAda,Rome\n", {}, "--header-row 4"),
         ("# generated, do not edit\nname,town\nAda,Rome\n", {}, "--header-row 2"),
         ("\ufeffa,b\nx,y\n\ufeffb,a\ny,x\n", {}, "row 3: another file"),
