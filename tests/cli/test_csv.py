@@ -397,3 +397,17 @@ def test_the_examples_of_the_manual_print_what_it_says(shell: Shell) -> None:
     Path("broker").mkdir()
     with running_broker(Path("broker").resolve()) as broker:
         check_examples(examples(page), Path.cwd(), {"LOGEION_BOOTSTRAP": broker.bootstrap})
+
+
+@pytest.mark.second_tier
+def test_the_header_has_the_fields_of_a_whole_fetch(shell: Shell) -> None:
+    def publish(count: int, size: int) -> None:
+        values = [{"text": "x" * size}] * (count - 1) + [{"late": 1}]
+        Path("a.jsonl").write_text("".join(json.dumps(value) + "\n" for value in values))
+        shell.ok("produce NAME a.jsonl --partition 0 --compression gzip")
+
+    publish(400, 5000)  # more bytes than one piece has
+    publish(2500, 1)
+    for options in ("-n 400 -g NAME", "--from 400", "--from 400 --follow -n 2500"):
+        lines = shell.ok(f"consume NAME -o csv {options}").splitlines()
+        assert (lines[0], lines[-1]) == ("text,late", ",1")

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from logeion.cli.records.record_format import BatchPrinter
     from logeion.client.consumer.consumer import Consumer
     from logeion.client.net.cluster import Cluster
-    from logeion.client.positions import Start, TopicPartition
+    from logeion.client.positions import Position, Start, TopicPartition
     from logeion.client.record_lines import Decoded
     from logeion.wire.records import Record
 
@@ -155,7 +155,7 @@ def consume(
         from logeion.cli.kit.names import existing_topic
         from logeion.client.consumer.consumer import Consumer
 
-        lines = _Lines(printer, None if raw else cluster)
+        lines = _Lines(printer, None if raw else cluster, needs_header=output == "csv")
         for topic in topics:
             await existing_topic(cluster, topic)
         if group is not None:
@@ -179,7 +179,9 @@ def consume(
 class _Lines:
     """The printed form of records. With a ``cluster``, records that name a schema are decoded."""
 
-    def __init__(self, printer: BatchPrinter, cluster: Cluster | None) -> None:
+    def __init__(self, printer: BatchPrinter, cluster: Cluster | None, *, needs_header: bool) -> None:
+        # The first records give the header of CSV, so they are a whole fetch. Later ones come in small pieces.
+        self.needs_header = needs_header
         self._printer = printer
         self._cluster = cluster
         self._decoding: Decoding | None = None
@@ -191,7 +193,9 @@ class _Lines:
 
             self._decoding = self._decoding or Decoding(self._cluster)
             shown = await self._decoding.decoded(tp, records)
-        return self._printer(tp, shown)
+        if printed := self._printer(tp, shown):
+            self.needs_header = False
+        return printed
 
 
 def _may_name_schema(records: Sequence[Record]) -> bool:
@@ -223,10 +227,10 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int, lim
     total = _to_read(consumer) if not follow and not on_terminal() else 0
     done = 0
     with Progress(min(total, most)) as progress:
-        while some := await (_next_new if follow else _next)(consumer, limit_s):
-            for tp, records in some.items():
+        while some := await (_next_new if follow else _next)(consumer, limit_s, bounded=not lines.needs_header):
+            for position, records in some:
                 shown = records[: most - done]
-                _write(await lines.of(tp, shown))
+                _write(await lines.of(position.tp, shown))
                 done += len(shown)
                 if done == most:
                     return done
@@ -234,10 +238,10 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int, lim
     return done
 
 
-async def _next_new(consumer: Consumer, limit_s: float) -> dict[TopicPartition, list[Record]]:
+async def _next_new(consumer: Consumer, limit_s: float, *, bounded: bool) -> list[tuple[Position, list[Record]]]:
     """The next records, also if they are not published yet. Raises as ``_waits`` does."""
     waits = _waits(limit_s)
-    while not (some := await consumer.getmany(timeout_s=next(waits))):
+    while not (some := await consumer.getchunks(timeout_s=next(waits), bounded=bounded)):
         pass
     return some
 
@@ -255,7 +259,7 @@ def _waits(limit_s: float) -> Iterator[float]:
     raise BrokenPipeError
 
 
-async def _next(consumer: Consumer, limit_s: float) -> dict[TopicPartition, list[Record]]:
+async def _next(consumer: Consumer, limit_s: float, *, bounded: bool) -> list[tuple[Position, list[Record]]]:
     """The next records; none once all partitions are read to their ends. Raises DeadlineError after a stall."""
     from logeion.client.errors import DeadlineError
 
@@ -263,7 +267,7 @@ async def _next(consumer: Consumer, limit_s: float) -> dict[TopicPartition, list
     while True:
         left = _to_read(consumer)
         wait_s = limit_s - waited_s if waited_s else min(STALLED_S, limit_s)
-        if (some := await consumer.getmany(timeout_s=wait_s)) or consumer.finished:
+        if (some := await consumer.getchunks(timeout_s=wait_s, bounded=bounded)) or consumer.finished:
             return some
         if _to_read(consumer) != left:
             waited_s = 0.0
@@ -305,6 +309,8 @@ async def _print_as_member(
             waits = _waits(limit_s)
             while not (batch := member.ready_batch(min(left, member.max_records))):
                 await member.fill(next(waits))
+                if lines.needs_header:
+                    await member.top_up(min(left, member.max_records))
             for tp, some in groupby(batch, lambda record: TopicPartition(record.topic, record.partition)):
                 records = [Record(each.offset, each.timestamp_ms, each.key, each.value, each.headers) for each in some]
                 _write(await lines.of(tp, records))
