@@ -19,6 +19,7 @@ from ..errors import ClosedError, LockLostError
 from ..forks import closed_here
 from ..net.cluster import Cluster
 from ..producer.producer import Producer
+from ..queues.django_connections import AsyncConnections
 from ..queues.ending import Ending
 from ..queues.handlers import attempt, check_done, check_handler
 from ..queues.jobs import Home, Job, Run
@@ -101,9 +102,10 @@ class Queue(Generic[K, V]):
         check_handler(handler, may_await=True)
         crashes.reading(self._group, asyncio.current_task())
         self._start()
+        connections = AsyncConnections()
 
         async def handle(job: Job[K, V]) -> None:
-            with attempt(self._group, job):
+            with attempt(self._group, job, connections.close_broken):
                 result = handler(job)
                 check_done(await result if inspect.isawaitable(result) else result)
 
@@ -114,6 +116,8 @@ class Queue(Generic[K, V]):
         except ExceptionGroup as group:
             first = group.exceptions[0]
             raise first from first.__cause__
+        finally:
+            connections.cancel_check()
 
     async def next_readable(self) -> Job[K, V] | None:
         """Internal: like ``poll(None)``, but the errors of single jobs are only logged."""

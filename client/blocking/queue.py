@@ -9,6 +9,7 @@ from .. import crashes
 from ..aio.queue import Queue as Core
 from ..arguments import checks_arguments
 from ..net.cluster import Cluster
+from ..queues.django_connections import close_broken_connections
 from ..queues.handlers import attempt, check_done, check_handler
 from ..queues.jobs import Job
 from .background import Background, closed, log, opened
@@ -84,7 +85,7 @@ class Queue(Generic[K, V]):
         crashes.reading(self._group)
         self.__enter__()
         while (job := self._take_in_burst() or self._background.run(self._core.next_readable())) is not None:
-            with attempt(self._group, job):
+            with attempt(self._group, job, close_broken_connections):
                 check_done(handler(job))
 
     @checks_arguments

@@ -39,8 +39,8 @@ def check_done(result: object) -> None:
 
 
 @contextlib.contextmanager
-def attempt(group: str, job: Job[Any, Any]) -> Iterator[None]:
-    """Like ``with job:``, but the handler's exception is logged instead of raised."""
+def attempt(group: str, job: Job[Any, Any], clean_up: Callable[[bool], None]) -> Iterator[None]:
+    """Like ``with job:``, but the handler's exception is logged instead of raised. ``clean_up`` learns of a failure."""
     try:
         with job:
             yield
@@ -48,3 +48,6 @@ def attempt(group: str, job: Job[Any, Any]) -> Iterator[None]:
         raise
     except Exception:
         log.exception("queue %r: %r has failed", group, job)
+        clean_up(True)
+    else:
+        clean_up(False)

@@ -96,7 +96,9 @@ class LockReader:
             low, high = (bisect_left(records, bound, key=attrgetter("offset")) for bound in (offset, end))
             for record in records[low:high]:
                 without_records(offset, record.offset, ACK_GAP)
-                locks.append(Lock(node, source, record.offset, record.offset, record, acquired.delivery_count))
+                # A handler may change its headers, and a retry comes from the same kept batch.
+                own = Record(record.offset, record.timestamp, record.key, record.value, list(record.headers))
+                locks.append(Lock(node, source, record.offset, record.offset, own, acquired.delivery_count))
                 offset = record.offset + 1
             without_records(offset, min(end, readable_end), ACK_GAP)
             without_records(max(offset, readable_end), end, ACK_RELEASE)

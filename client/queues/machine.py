@@ -19,6 +19,7 @@ from ..errors import LockLostError, refusal, said
 from ..net.backoff import Troubles
 from ..net.retries import advise
 from .locks import Lock, LockReader, Source
+from .running import RunningJobs
 from .session import BrokerSession, Flight
 from .waiting import WaitingJobs
 
@@ -63,6 +64,7 @@ class WorkerMachine:
         self._reader = LockReader()
         self._troubles = Troubles()
         self._waiting = WaitingJobs(max_jobs)
+        self._running = RunningJobs(max_jobs, job_timeout_s)
         self._burst_until = -math.inf
         self._empty_fetches = 0
         self._active_at = 0.0  # when the program last asked for a job, or ended one
@@ -92,8 +94,17 @@ class WorkerMachine:
 
     @property
     def running(self) -> int:
-        """The number of jobs that the program has, and has not ended."""
+        """The number of jobs that the program has, and that count towards ``max_jobs``."""
         return self._waiting.running
+
+    def find_hang(self, now: float) -> tuple[Lock | None, bool]:
+        """For any thread: the oldest job that hangs, and whether such jobs keep the worker from running others."""
+        is_blocked = any(now > session.renew_at + OVERDUE_S for session in self._sessions.copy().values())
+        hanging = [lock for lock in self._running.past_timeout(now) if is_blocked or lock.error is not None]
+        if not hanging:
+            return None, False
+        takes_jobs = self.askers > 0 and self.running < self.max_jobs
+        return hanging[0], is_blocked or (len(hanging) == len(self._running) and not takes_jobs)
 
     def ask(self, until: float) -> None:
         """Notes that the program waits for a job until this time, or until ``stop_asking``."""
@@ -124,6 +135,7 @@ class WorkerMachine:
         """The lock of the next job, if a job is there and the program may have it."""
         if (lock := self._waiting.take()) is not None:
             lock.running_since = self._active_at = now
+            self._running.add(lock, now)
         return lock
 
     def begin_burst(self, now: float) -> None:
@@ -147,7 +159,8 @@ class WorkerMachine:
     def end(self, lock: Lock, outcome: int, now: float, reason: Reason | None = None) -> None:
         """Takes the program's outcome of a running job."""
         lock.running_since, self._active_at = None, now
-        self._waiting.ended()
+        if self._running.remove(lock):
+            self._waiting.ended()
         if lock.error is None:
             lock.outcome = self._sessions[lock.node].unsent[lock] = outcome
             lock.reason = reason
@@ -157,7 +170,8 @@ class WorkerMachine:
     def give_back(self, lock: Lock) -> None:
         """Releases a job that was taken, but has not reached the program."""
         lock.running_since = None
-        self._waiting.ended()
+        if self._running.remove(lock):
+            self._waiting.ended()
         if lock.error is None:
             self._release_unstarted(lock)
 
@@ -202,6 +216,8 @@ class WorkerMachine:
             if now >= session.renew_at:
                 self._lose_unrenewed(session, now)
                 self._renew(session, now)
+        if now >= self._running.check_at:
+            self._free_overdue_places(now)
         if (fetch := self._fetch(now)) is not None:
             flights.append(fetch)
         for session in self._sessions.values():
@@ -216,7 +232,7 @@ class WorkerMachine:
 
     def wake_at(self, now: float) -> float:
         """When ``requests`` may have something new, if nothing else happens until then."""
-        times = [self._burst_until]
+        times = [self._burst_until, math.inf if self._closing else self._running.check_at]
         for session in self._sessions.values():
             times += session.renew_at, session.fetch_from, session.acknowledge_from
             if session.flight is not None:
@@ -339,8 +355,18 @@ class WorkerMachine:
                 lock.error, lock.reason = LockLostError(f"{lock}: {reason}"), Reason(text=reason)
                 lock.outcome = session.unsent[lock] = apis.ACK_RELEASE
                 self._news.warnings.append(lock.error.message)
+                self._running.check_soon()
             elif lock.renewable:
                 session.unsent[lock], lock.renewed_at = apis.ACK_RENEW, now
+
+    def _free_overdue_places(self, now: float) -> None:
+        for _ in range(count := self._running.free_places(now)):
+            self._waiting.ended()
+        if count and self._running.is_at_limit:
+            self._news.warnings.append(
+                f"{self._running.overdue_max} jobs still run past job_timeout_ms, so further ones count towards "
+                "max_jobs. Give the handler's calls a timeout, and restart the worker"
+            )
 
     def _lose_unrenewed(self, session: BrokerSession, now: float) -> None:
         """Gives up the locks whose time has run out while the client's loop stood still."""
@@ -385,6 +411,7 @@ class WorkerMachine:
         if lock.error is not None or lock.record is None or lock.unstarted:
             return
         lock.error = LockLostError(f"{lock}: the job's lock is lost: {reason}", hint)
+        self._running.check_soon()
         if lock.outcome is not None:
             self._fail(lock, lock.outcome)
         elif lock.running_since is None:

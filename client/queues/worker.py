@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import threading
 from collections import deque
 from collections.abc import Callable, Coroutine, Mapping, Sequence
 from functools import partial
@@ -15,7 +16,7 @@ from logeion.wire.errors import ConfigError, LogeionError, UnknownTopicOrPartiti
 from logeion.wire.fields import Struct
 from logeion.wire.reasons import Reason
 
-from .. import clock
+from .. import clock, instance
 from ..admin.queues import NO_QUEUES
 from ..errors import ClosedError, ConnectionLostError
 from ..net.backoff import Troubles
@@ -23,6 +24,7 @@ from ..net.cluster import Cluster
 from ..net.connection import Connection
 from ..net.retries import advise
 from . import preparation
+from .hangs import report_hangs
 from .locks import Lock
 from .machine import QUIET_S, ROUND_MS, Answer, WorkerMachine
 from .member import ShareMember, log
@@ -77,6 +79,7 @@ class Worker:
         self._crash: BaseException | None = None
         self._loop = asyncio.get_running_loop()
         self._abandoned = False
+        self._closed = threading.Event()
         self.stopped: bool = False
         self.joined: bool = False
 
@@ -84,6 +87,9 @@ class Worker:
         """Joins the group in the background. ``take`` raises the errors."""
         if self._heartbeats is None:
             self._heartbeats = self._spawn(self._keep_membership())
+            if instance.name():
+                report = partial(report_hangs, self.machine, self._group, self._closed)
+                threading.Thread(target=report, name="logeion-hangs", daemon=True).start()
 
     async def take(self, until: float | None) -> Lock | None:
         """Waits for the lock of the next job; None at the time ``until``, and after ``stop``. Raises LogeionError."""
@@ -163,6 +169,7 @@ class Worker:
     async def close(self) -> None:
         """Sends the remaining acknowledgements, releases all other jobs and leaves the group."""
         self.stop()
+        self._closed.set()
         self.machine.close()
         self._step_soon()
         with contextlib.suppress(TimeoutError):

@@ -358,3 +358,53 @@ def test_each_reason_has_its_range_and_those_beyond_a_requests_limit_go_with_the
     assert acks(flight) == [(0, 0, ACK_REJECT), (1, most - 1, ACK_REJECT)]
     answer(machine, flight, 0)
     assert acks(only(machine, 0)) == [(most, most, ACK_REJECT)]
+
+
+def test_a_retry_from_the_kept_batch_has_the_stored_headers() -> None:
+    reader, data = LockReader(), apis.ShareFetchPartitionData(0)
+    data.records, data.acquired_records = batch([0]), [apis.AcquiredRecords(0, 0, 1)]
+    for _ in range(2):
+        [lock], _ = reader.read(0, A, data)
+        assert lock.record is not None and lock.record.headers == []
+        lock.record.headers.append(("seen", b""))
+
+
+def pass_time(machine: WorkerMachine, start: int, end: int) -> None:
+    """Confirms the renewals and releases until ``end``. Then the program asks for a job."""
+    machine.askers = 0
+    for now in range(start, end + 1, 10):
+        for flight in machine.requests(now):
+            answer(machine, flight, now)
+    machine.askers = 1
+
+
+def test_a_limited_number_of_overdue_jobs_give_up_their_places(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("logeion.client.queues.running.OVERDUE_MAX", 2)
+    machine, locks = worker(1, A), []
+    for offset, now in enumerate((0, 3600, 7200)):
+        answer(machine, only(machine, now), now, [offset])
+        lock = machine.take(now)
+        assert lock is not None
+        locks.append(lock)
+        pass_time(machine, now, now + 3600)
+        assert machine.find_hang(now + 3600) == (locks[0], offset == 2)
+    assert machine.requests(10_800) == [] and any("2 jobs still run" in text for text in machine.news().warnings)
+    machine.end(locks[0], ACK_ACCEPT, 10_800)
+    assert only(machine, 10_800).request.max_records == 1
+    for lock in locks[1:]:
+        machine.end(lock, ACK_ACCEPT, 10_800)
+    assert machine.running == 0 and machine.find_hang(10_800) == (None, False)
+
+
+def test_a_job_that_has_lost_its_lock_keeps_its_place_until_its_timeout() -> None:
+    machine, [lock] = running(1)
+    machine.failed(only(machine, 10), ConnectionLostError("cut"), 10)
+    machine.requests(100)
+    assert (machine.running, machine.wake_at(100), machine.find_hang(100)) == (1, 3600, (None, False))
+    machine.requests(3600)
+    assert (machine.running, machine.find_hang(3600)) == (0, (lock, True))
+
+
+def test_a_job_that_blocks_the_loop_hangs_only_after_its_timeout() -> None:
+    machine, [lock] = running(1)
+    assert (machine.find_hang(3599), machine.find_hang(3600)) == ((None, False), (lock, True))

@@ -182,6 +182,26 @@ def test_a_job_that_runs_too_long_goes_to_another_worker(
     assert "may not be accepted" in caplog.text
 
 
+def test_a_hanging_task_is_not_cancelled_and_stops_no_other_job(client: logeion.Client, bootstrap: str) -> None:
+    name, ended = jobs(client, [b"hangs", b"healthy"], {LOCK: "3000"}), []
+
+    async def work() -> None:
+        async def handle(job: logeion.Job[bytes, bytes]) -> None:
+            if job.value == b"healthy":
+                queue.stop()
+                answered.set()
+            elif job.delivery_count == 1:
+                await answered.wait()
+                ended.append(job.lost)
+
+        async with asyncio.timeout(PATIENCE_S), logeion.aio.connect(bootstrap) as connected:
+            queue, answered = connected.queue(name, group=name, job_timeout_ms=1), asyncio.Event()
+            await queue.run(handle)
+
+    asyncio.run(work())
+    assert ended == [True]
+
+
 def test_a_lock_that_has_run_out_is_reported(client: logeion.Client, caplog: pytest.LogCaptureFixture) -> None:
     name = jobs(client, [b"late"], {LOCK: "1000", "share.renew.acknowledge.enable": "false"})
     with client.queue(name, group=name) as late, client.queue(name, group=name) as other:

@@ -14,7 +14,7 @@ from sqlalchemy.orm import Session
 import logeion
 from docs.examples.likes_database import run
 from logeion.database import create_tables, run_consumer, run_relay, save_event
-from tests.database.conftest import on_all
+from tests.database.conftest import on, on_all
 from tests.database.test_outbox import published
 from tests.harness.tools import ROOT
 
@@ -77,13 +77,26 @@ def test_django_saves_publishes_and_applies_in_transactions(db, kind, logeion_br
     run_django(db, kind, logeion_broker, logeion_topic())
 
 
-def run_django(db, kind, logeion_broker, topic, driver="pymysql", **more):
-    """In a process of its own, because Django takes its settings once."""
+@pytest.mark.second_tier
+@on("postgresql")
+def test_a_lost_connection_costs_a_django_worker_one_attempt(db, kind, logeion_broker):
+    command = [sys.executable, "-m", "tests.database.django_worker", json.dumps(django_settings(db, kind))]
+    subprocess.run([*command, logeion_broker.bootstrap], cwd=ROOT, check=True, timeout=200)
+    assert db.done() == ["healthy 1", "healthy 1", "raised 2", "raised 2"]
+
+
+def django_settings(db, kind, **more):
     url = urllib.parse.urlsplit(db.url)
     settings = {"ENGINE": "django.db.backends.sqlite3", "NAME": url.path[1:]}
     if kind != "sqlite":
         [(_, host)] = urllib.parse.parse_qsl(url.query)
         settings |= {"ENGINE": f"django.db.backends.{url.scheme}", "USER": url.username, "HOST": host} | more
+    return settings
+
+
+def run_django(db, kind, logeion_broker, topic, driver="pymysql", **more):
+    """In a process of its own, because Django takes its settings once."""
+    settings = django_settings(db, kind, **more)
     command = [sys.executable, "-m", "tests.database.django_program", json.dumps(settings), logeion_broker.bootstrap]
     subprocess.run([*command, topic, driver], cwd=ROOT, check=True, timeout=200)
     assert published(logeion_broker, topic) == db.done() == [TEXT, "last"]

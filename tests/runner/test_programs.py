@@ -139,3 +139,31 @@ def test_each_start_and_a_unit_follow_the_link_to_the_current_release(broker, tm
         shutil.rmtree(tmp_path / "1")
         os.kill(runner.instance(0).pid, 9)
         until(lambda: ran.read_text().split() == ["11", "22"], READY_S, runner.tail)
+
+
+HANGING = """
+import sys, logeion
+with logeion.connect() as client:
+    client.queue("hanging", group="hanging", job_timeout_ms=1).run(lambda job: sys.stdin.read())
+"""
+
+
+@pytest.mark.second_tier
+def test_a_job_past_its_timeout_counts_as_hung_until_it_ends(broker, client, tmp_path):
+    client.admin.alter_queue("hanging", set_values={"share.record.lock.duration.ms": 15_000})
+    client.producer().send("hanging", b"x", partition=0).result()
+    os.mkfifo(tmp_path / "pipe")
+    own = {"LOGEION_INSTANCE": "job.here.0", "LOGEION_PROGRESS": "pipe", "LOGEION_BOOTSTRAP": broker.bootstrap}
+    with (
+        open(os.open(tmp_path / "pipe", os.O_RDWR)) as pipe,
+        subprocess.Popen(python(HANGING), cwd=tmp_path, env=os.environ | own, stdin=subprocess.PIPE) as program,
+    ):
+        try:
+            reports = (line.strip() for line in pipe if "job_timeout_ms" in line)
+            late = "queue hanging: attempt 1 of hanging[0] offset 0 runs past job_timeout_ms"
+            stuck = f"{late}, and blocks its worker"
+            assert {next(reports), next(reports)} == {f"alive 300.000 {late}", f"alive 15.000 {stuck}"}
+            program.stdin.close()
+            assert {next(reports), next(reports)} == {f"done {late}", f"done {stuck}"}
+        finally:
+            program.kill()

@@ -1,0 +1,45 @@
+"""Workers of a queue whose jobs lose Django's connection. The arguments: its settings as JSON, and a broker."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+
+import django
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.db import connection
+
+import logeion
+import logeion.aio
+from tests.client.queues import jobs
+
+
+def work(job):
+    try:
+        with connection.cursor() as cursor:
+            if job.value != b"healthy" and job.delivery_count == 1:
+                cursor.execute("SELECT pg_terminate_backend(pg_backend_pid())")
+            cursor.execute("INSERT INTO done VALUES (%s)", [f"{job.value.decode()} {job.delivery_count}"])
+    except django.db.Error:
+        if job.value != b"caught":
+            raise
+
+
+async def work_with_asyncio(bootstrap, topic):
+    async with logeion.aio.connect(bootstrap) as client:
+        await client.queue(topic, group=f"{topic}-aio", until="end").run(sync_to_async(work))
+
+
+def main(database, bootstrap):
+    settings.configure(DATABASES={"default": json.loads(database)})
+    django.setup()
+    with logeion.connect(bootstrap) as client:
+        topic = jobs(client, [b"raised", b"caught", b"healthy"])
+        client.queue(topic, group=topic, until="end").run(work)
+    asyncio.run(work_with_asyncio(bootstrap, topic))
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
