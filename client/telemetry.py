@@ -43,6 +43,9 @@ class Tracer(Protocol):
     def send(self, topic: str, headers: Headers) -> tuple[Span, Headers]:
         """The span of sending a record, and the record's headers with the context of that span."""
 
+    def add_context(self, headers: Headers) -> Headers:
+        """The headers with the current context, for a record that another process will send."""
+
     def process(self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0) -> Span:
         """The span of handling a record, in the trace that its headers name. ``attempt`` counts from 1; 0: unknown."""
 

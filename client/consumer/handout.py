@@ -316,6 +316,10 @@ class Handout(Generic[K, V]):
                 self._in_use.add(position)
         return batch
 
+    def decode_again(self, tp: TopicPartition, fetched: Any) -> Record[K, V]:
+        """The program's form of a record that ``Gathered`` has as it was fetched."""
+        return fetched if isinstance(fetched, Record) else self._reads[tp.topic](tp, fetched)
+
     def renew_ends(self) -> None:
         """Call this before a batch takes its ``ends``: one from before a seek or a reset could cover later batches."""
         if self._ends_drops != self._consumer.drops:

@@ -9,12 +9,13 @@ from __future__ import annotations
 import contextlib
 import inspect
 import threading
+import time
 from collections.abc import Callable, Generator, Sequence
 from typing import Any, Unpack
 
 from logeion.wire.errors import ConfigError, KafkaError, LogeionError, OffsetOutOfRangeError
 
-from .. import clock
+from .. import clock, crashes, telemetry
 from ..arguments import checks_arguments
 from ..blocking.client import Client
 from ..blocking.consumer import Consumer
@@ -26,8 +27,10 @@ from .applied import Applied
 from .failures import is_conflict, is_temporary
 from .outbox import HEADER
 from .pace import Pace
+from .reading import StoredRecord, read_records
 from .restores import find_loss
 from .sql import Sql, TransactionEndedError, keep_running, log
+from .write_lock import WriteLockSchedule
 
 Handler = Callable[[Record[Any, Any], Any], object]
 
@@ -73,8 +76,8 @@ def run_consumer(
 
     Runs until ``stop`` is set, or with ``until="end"`` to the topics' end. An error of the database or the cluster is
     logged and retried, and raised after a minute without success. After any other error of the handler, the records
-    before the failed one are applied again and committed. Then the error is raised, with a note that names the record.
-    Raises StoredOffsetError, ConfigError.
+    before the failed one are decoded and applied again, and committed. Then the error is raised, with a note that names
+    the record. Raises StoredOffsetError, ConfigError.
     """
     if not topics or not 0 < len(group) <= 255:
         raise ConfigError("run_consumer() needs at least one topic, and a group's name of 1 to 255 characters")
@@ -97,6 +100,7 @@ class Member:
         self._client, self._group, self._handler = client, group, handler
         self._most = settings.get("max_poll_records", 100)
         self._pace = Pace(self._most)
+        self._write_lock = WriteLockSchedule()
         self._handling: int | None = None  # the index in its batch of the record that the handler has
         self._may_blame_record = False  # whether a record that the handler has had may be the cause of an error
         # By partition, the stored offset from which this member has read on without a gap.
@@ -148,13 +152,14 @@ class Member:
                 return
             yield bool(records)
 
-    def _poll(self, sql: Sql) -> list[Record[Any, Any]]:
-        records: list[Record[Any, Any]] = []
+    def _poll(self, sql: Sql) -> list[StoredRecord]:
+        records: list[StoredRecord] = []
+        crashes.reading(self._group)
         try:
-            while (
-                len(records) < self._pace.size and (record := self.consumer.poll(0 if records else POLL_S)) is not None
+            while (room := self._pace.size - len(records)) > 0 and (
+                more := read_records(self.consumer.subscriber, room, 0 if records else POLL_S)
             ):
-                records.append(record)
+                records += more
         except OffsetOutOfRangeError as error:
             if self._must_seek.is_set() or set(self.consumer.assignment) != self._read_from.keys():
                 self._must_seek.set()  # the error is about the group's offset, and not about the stored one
@@ -279,23 +284,32 @@ class Member:
         with sql.transaction():
             self._set_topic_id(sql, tp, topic_id, 0)
 
-    def _apply_good(self, sql: Sql, records: list[Record[Any, Any]], ends: dict[TopicPartition, int]) -> bool:
-        """Like ``_apply``. If a record fails, commits those before it, and names it in the error."""
-        self._handling, self._may_blame_record = None, False
-        try:
-            return self._apply(sql, records, ends)
-        except (TransactionEndedError, HandlerNotRunError):
-            raise
-        except Exception as error:
-            self._find_bad(sql, records, error)
-            raise
+    def _apply_good(self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]) -> bool:
+        """Applies all records, and stores ``ends``. Returns False if the member must seek.
 
-    def _find_bad(self, sql: Sql, records: list[Record[Any, Any]], error: Exception) -> None:
+        If a record fails, commits those before it, and names it in the error.
+        """
+        while True:
+            self._handling, self._may_blame_record = None, False
+            try:
+                left = self._apply(sql, records, ends)
+            except (TransactionEndedError, HandlerNotRunError):
+                raise
+            except Exception as error:
+                self._find_bad(sql, records, error)
+                raise
+            if sql.dialect == "sqlite" and (pause_s := self._write_lock.on_commit(clock.now())):
+                time.sleep(pause_s)
+            if not left:
+                return left is not None
+            records = left
+
+    def _find_bad(self, sql: Sql, records: list[StoredRecord], error: Exception) -> None:
         bad = self._handling
         if is_temporary(error):
             self._pace.failed(clock.now(), is_conflict=is_conflict(error))
             if bad == 0:
-                error.add_note(self._how_to_skip(records[0].topic, records[0].partition, records[0].offset))
+                error.add_note(self._how_to_skip(*records[0].tp, records[0].offset))
             return
         if not self._may_blame_record:
             return  # one of our own statements has failed, and no record is to blame
@@ -303,10 +317,10 @@ class Member:
             bad = 0
         # One by one, because the database may report a record's fault later: a deferred constraint fails at the commit.
         for record in records[:bad]:
-            if not self._apply_good(sql, [record], {TopicPartition(record.topic, record.partition): record.offset + 1}):
+            if not self._apply_good(sql, [record], {record.tp: record.offset + 1}):
                 return
         if bad is not None:
-            error.add_note(note := self._how_to_skip(records[bad].topic, records[bad].partition, records[bad].offset))
+            error.add_note(note := self._how_to_skip(*records[bad].tp, records[bad].offset))
             log.error("%s", note)
 
     def _how_to_skip(self, topic: str, partition: int, offset: int) -> str:
@@ -328,9 +342,13 @@ class Member:
             order = 'topic COLLATE "C", partition_id' if is_postgres else "topic, partition_id"
             sql.run(f"SELECT 1 FROM logeion_offsets WHERE group_id = ? ORDER BY {order} FOR UPDATE", self._group)
 
-    def _apply(self, sql: Sql, records: list[Record[Any, Any]], ends: dict[TopicPartition, int]) -> bool:
-        """Applies the records, and stores ``ends``. Returns False, with nothing applied, if the member must seek."""
+    def _apply(
+        self, sql: Sql, records: list[StoredRecord], ends: dict[TopicPartition, int]
+    ) -> list[StoredRecord] | None:
+        """Runs one transaction, and returns the records that it had no time for. None: the member must seek."""
         ids = self._topic_ids(list(ends))
+        left: list[StoredRecord] = []
+        self._write_lock.on_begin(clock.now())
         with sql.transaction():
             if self._pace.takes_turns(clock.now()):
                 self._wait_for_turn(sql)
@@ -339,23 +357,28 @@ class Member:
                 row = self._stored(sql, tp, lock=True)
                 if row is None or row[0] != ids[tp.topic] or row[1] < self._read_from[tp]:
                     log.warning("the stored offset of group %r in %s[%d] has changed", self._group, *tp)
-                    return False
+                    return None
                 stored[tp] = row[1]
+            self._write_lock.on_locked(clock.now())
             applied = {tp: Applied(sql, self._group, tp) for tp in ends}
             published_ms: dict[TopicPartition, int] = {}
             repeats: dict[TopicPartition, list[int]] = {}
             with sql.kept_open():
-                for index, record in enumerate(records):
-                    tp = TopicPartition(record.topic, record.partition)
-                    if record.offset < stored[tp]:
+                for index, fetched in enumerate(records):
+                    if index and sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now()):
+                        left = records[index:]
+                        ends = ends | {later.tp: later.offset for later in reversed(left)}
+                        break
+                    if fetched.offset < stored[fetched.tp]:
                         continue
+                    tp, record = fetched.tp, fetched.decode()
                     if event := applied[tp].event_of(record.offset, record.headers):
                         published_ms[tp] = record.timestamp_ms
                         if not applied[tp].add(event):
                             repeats.setdefault(tp, []).append(record.offset)
                             continue
                     self._handling, self._may_blame_record = index, True
-                    _check_has_run(self._handler(record, sql.connection))
+                    self._call_handler(record, sql.connection)
                     self._handling = None
             has_handled, self._may_blame_record = self._may_blame_record, False
             # After the handler: if it commits by mistake, no offset is stored for a record that it has not applied.
@@ -364,7 +387,9 @@ class Member:
                     sql.run(f"UPDATE logeion_offsets SET next_offset = ? {ROW}", end, self._group, *tp)
             for tp, now in published_ms.items():
                 applied[tp].forget(now, 2 * self._most + 300)
+            hook_errors = sql.collect_hook_errors()
             self._may_blame_record = has_handled  # a deferred constraint fails at the commit
+        self._may_blame_record = False
         self._read_from |= ends
         if records:
             self._pace.applied(clock.now())
@@ -374,7 +399,23 @@ class Member:
                 "after a relay's crash. A program that sends an event again must leave out the header %s",
                 self._group, len(offsets), *tp, offsets[0], offsets[-1], HEADER,
             )  # fmt: skip
-        return True
+        if hook_errors:
+            hook_errors[0].add_note("an on_commit hook has failed. Its batch is committed, and the other hooks ran")
+            raise hook_errors[0]
+        return left
+
+    def _call_handler(self, record: Record[Any, Any], connection: Any) -> None:
+        if (tracer := telemetry.tracer) is None:
+            _check_has_run(self._handler(record, connection))
+            return
+        span = tracer.process(self._group, record.topic, record.partition, record.offset, record.headers)
+        span.enter()
+        try:
+            _check_has_run(self._handler(record, connection))
+        except BaseException as error:
+            span.end(error)
+            raise
+        span.end()
 
 
 def _check_has_run(result: object) -> None:

@@ -9,6 +9,13 @@ TABLE = "logeion_outbox_locks"
 SHARED = 65_536  # while the table's id is an INTEGER, all keys share the ids below this
 KEPT, SWEEP_ROWS = 1000, 1000
 MYSQL_BIGINT = 8
+# This locks the row and leaves it unchanged. A change would fail the next waiter under REPEATABLE READ.
+OR_LOCK = "ON CONFLICT (id) DO UPDATE SET id = EXCLUDED.id WHERE false"
+HAS_SNAPSHOT = "current_setting('transaction_isolation') IN ('repeatable read', 'serializable')"
+# At those levels, the statement fails if the relay deletes the row meanwhile. The second try inserts it again.
+# A DO block takes no parameters, so the id is in a setting of the transaction.
+_LOCK = f"INSERT INTO {TABLE} VALUES (CAST(current_setting('logeion.lock_id') AS BIGINT)) {OR_LOCK}"
+LOCK_WITH_RETRY = f"DO $$ BEGIN {_LOCK}; EXCEPTION WHEN serialization_failure THEN {_LOCK}; END $$"
 
 
 def lock_key(sql: Sql, key_hash: str) -> None:
@@ -19,7 +26,6 @@ def lock_key(sql: Sql, key_hash: str) -> None:
     """
     if sql.dialect == "sqlite":
         return  # it has one writer at a time
-    sql.flush()
     number = int(key_hash, 16)
     own, shared = SHARED + number % 2**62, number % SHARED
     if sql.dialect == "mysql":
@@ -28,10 +34,10 @@ def lock_key(sql: Sql, key_hash: str) -> None:
         return
     kind = f"CAST(pg_typeof((CAST(NULL AS {TABLE})).id) AS TEXT)"
     row = f"CASE {kind} WHEN 'bigint' THEN CAST(? AS BIGINT) ELSE CAST(? AS BIGINT) END"
-    # This locks the row and leaves it unchanged. A change would fail the next waiter under REPEATABLE READ.
-    sql.run(
-        f"INSERT INTO {TABLE} VALUES ({row}) ON CONFLICT (id) DO UPDATE SET id = EXCLUDED.id WHERE false", own, shared
-    )
+    lock = f"INSERT INTO {TABLE} SELECT {row} WHERE NOT {HAS_SNAPSHOT} {OR_LOCK}"
+    set_id = f"SELECT set_config('logeion.lock_id', CAST({row} AS TEXT), true) WHERE {HAS_SNAPSHOT}"
+    if sql.run(f"WITH locked AS ({lock}) {set_id}", own, shared, own, shared):
+        sql.run(LOCK_WITH_RETRY)
 
 
 class Sweeper:

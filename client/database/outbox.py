@@ -16,12 +16,14 @@ import msgspec
 
 from logeion.wire import errors
 
+from .. import telemetry
 from ..arguments import checked_argument
 from ..errors import TransactionStateError
 from ..producer.record_bytes import GivenHeaders, checked_headers
 from ..topics import Topic, raw_topic
 from .locks import lock_key
-from .sql import digest, sql_of
+from .sessions import write_in_order
+from .sql import Sql, digest, sql_of
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -53,6 +55,8 @@ def save_event(
     The call waits while another open transaction has saved an event with the same topic and key. With
     ``ordered=False`` it takes no lock, and the event may overtake others of its key.
 
+    A Session is never flushed. If it has pending changes, the wait and the insert happen in its next flush or commit.
+
     ``run_consumer`` remembers the event for ``publish_within`` seconds, to recognise a repeat. The relay holds back an
     event that is older. Raises TransactionStateError outside a transaction, ConfigError, TypeError, and the database's
     errors.
@@ -65,20 +69,28 @@ def save_event(
     if not isinstance(publish_within, int | float) or not 0 < publish_within < 1e10:
         raise errors.ConfigError(f"publish_within={publish_within!r}: must be a positive number of seconds")
     checked_argument("ordered", ordered, bool)
-    data, key_data = typed.encode(value, key)
-    packed = msgspec.msgpack.encode([header for header in checked_headers(headers) if header[0] != HEADER])
+    # Copies, because the caller may change a buffer before a delayed insert.
+    data, key_data = (None if part is None else bytes(part) for part in typed.encode(value, key))
+    kept: telemetry.Headers = [header for header in checked_headers(headers) if header[0] != HEADER]
+    if (tracer := telemetry.tracer) is not None:
+        kept = tracer.add_context(kept)
+    packed = msgspec.msgpack.encode(kept)
     sql = sql_of(connection)
     if not sql.in_transaction():
         raise TransactionStateError(
             "save_event() needs an open database transaction, but the connection commits each statement by itself",
             "call it inside transaction.atomic() in Django; elsewhere begin a transaction, or turn autocommit off",
         )
-    event_id = key_hash = uuid.uuid4().hex
-    if ordered and key_data is not None:
-        key_hash = digest(typed.name, key_data)
-        lock_key(sql, key_hash)
-    size, now = len(data or b"") + len(key_data or b"") + len(packed), now_ms()
-    sql.insert(
-        "logeion_outbox", event_id=event_id, topic=typed.name, key_hash=key_hash, event_key=key_data, event_value=data,
-        headers=packed, size=size, saved_ms=now, deadline_ms=now + int(publish_within * 1000),
-    )  # fmt: skip
+    event_id, takes_lock = uuid.uuid4().hex, ordered and key_data is not None
+    key_hash = digest(typed.name, key_data) if takes_lock else event_id
+
+    def write_event(target: Sql) -> None:
+        if takes_lock:
+            lock_key(target, key_hash)
+        size, now = len(data or b"") + len(key_data or b"") + len(packed), now_ms()
+        target.insert(
+            "logeion_outbox", event_id=event_id, topic=typed.name, key_hash=key_hash, event_key=key_data,
+            event_value=data, headers=packed, size=size, saved_ms=now, deadline_ms=now + int(publish_within * 1000),
+        )  # fmt: skip
+
+    write_in_order(sql, write_event, takes_lock=takes_lock)

@@ -11,6 +11,7 @@ import logging
 import re
 import threading
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 from logeion.wire.errors import ConfigError
@@ -118,8 +119,9 @@ class Sql:
         # InnoDB would scan a small table, and wait for each row that an open transaction has inserted.
         return f"{table} FORCE INDEX (event_id)" if self.dialect == "mysql" else table
 
-    def flush(self) -> None:
-        """Sends the writes that the application has made, and that its library still delays."""
+    def collect_hook_errors(self) -> list[Exception]:
+        """Lets all hooks of the coming commit run, also if some fail. Their errors then appear in the returned list."""
+        return []
 
     def in_transaction(self) -> bool:
         """Whether the next write waits for a commit."""
@@ -220,6 +222,23 @@ class DjangoSql(Sql):
     def set_autocommit(self, on: bool) -> None:
         """Django commits each statement outside of ``atomic``."""
 
+    def collect_hook_errors(self) -> list[Exception]:
+        errors: list[Exception] = []
+
+        def run_hook(hook: Callable[[], object]) -> None:
+            try:
+                hook()
+            except Exception as error:
+                log.exception("the on_commit hook %r has failed", hook)
+                errors.append(error)
+
+        # Django drops the hooks after a failed one, but here those belong to other records. ``robust`` came with 4.2.
+        self.connection.run_on_commit = [
+            (savepoints, hook if any(robust) else partial(run_hook, hook), *robust)
+            for savepoints, hook, *robust in self.connection.run_on_commit
+        ]
+        return errors
+
     def discard(self) -> None:
         for connection in importlib.import_module("django.db").connections.all():  # a handler may use any alias
             if not connection.in_atomic_block:
@@ -237,7 +256,7 @@ class AlchemySql(Sql):
 
     def __init__(self, connection: Any, session: Any = None) -> None:
         super().__init__(connection, [connection.dialect.name])
-        self._session = session
+        self.session: Any = session
         self._autocommit = False
 
     def run(self, statement: str, *values: object) -> list[tuple[Any, ...]]:
@@ -254,14 +273,6 @@ class AlchemySql(Sql):
             code = result.cursor.description[0][1]
             result.fetchall()
             return code
-
-    def flush(self) -> None:
-        session = self._session
-        # A listener may save an event during a flush. SQLAlchemy has no public way to tell.
-        if session is None or not session.autoflush or getattr(session, "_flushing", False):
-            return
-        if not any(map(_is_incomplete, session.new)):
-            session.flush()
 
     def in_transaction(self) -> bool:
         if not self.connection.in_transaction():
@@ -298,24 +309,6 @@ class AlchemySql(Sql):
                 self.connection.rollback()
                 self._driver().rollback()
             raise
-
-
-def _is_incomplete(instance: object) -> bool:
-    """Whether a new object of the ORM lacks a required value. The application may still set it before its commit."""
-    state = importlib.import_module("sqlalchemy").inspect(instance)
-    mapper, values = state.mapper, state.dict
-    filled = {mapper.version_id_col, *(getattr(table, "autoincrement_column", None) for table in mapper.tables)}
-    filled.update(*(link.local_columns for link in mapper.relationships if values.get(link.key) is not None))
-    return any(
-        not any(
-            getattr(column, "nullable", True)
-            or column in filled
-            or (column.default, column.server_default) != (None, None)
-            for column in attribute.columns
-        )
-        for attribute in mapper.column_attrs
-        if values.get(attribute.key) is None
-    )
 
 
 # Work on one connection. It yields after each step whether the step had anything to do.

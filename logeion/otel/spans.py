@@ -45,12 +45,7 @@ class Tracer:
     def send(self, topic: str, headers: Headers) -> tuple[telemetry.Span, Headers]:
         if is_instrumentation_enabled():
             with self._guard:
-                parent = context.get_current()
-                if headers:
-                    # A forwarded record stays in its own trace.
-                    given = extracted(headers)
-                    if _ids(given).is_valid and _ids(given).trace_id != _ids(parent).trace_id:
-                        parent = given
+                parent = _choose_parent(headers)
                 labels = _labels("send", topic, "")
                 begun = self._unsampled_child(parent) or self._tracer.start_span(
                     f"send {topic}", parent, trace.SpanKind.PRODUCER, labels.copy()
@@ -58,6 +53,12 @@ class Tracer:
                 span = self._span(begun, parent, self._sending, labels)
                 return span, injected(headers, span.context)
         return _NoSpan(), headers
+
+    def add_context(self, headers: Headers) -> Headers:
+        if is_instrumentation_enabled():
+            with self._guard:
+                return injected(headers, _choose_parent(headers))
+        return headers
 
     def process(
         self, group: str, topic: str, partition: int, offset: int, headers: Headers, attempt: int = 0
@@ -104,6 +105,16 @@ class Tracer:
         if sampler is not self._sampler[0]:
             self._sampler = sampler, _follows_parents(sampler)
         return trace.NonRecordingSpan(ids) if self._sampler[1] else None
+
+
+def _choose_parent(headers: Headers) -> Context:
+    """The current context, except that a forwarded record stays in its own trace."""
+    current = context.get_current()
+    if headers:
+        given = extracted(headers)
+        if _ids(given).is_valid and _ids(given).trace_id != _ids(current).trace_id:
+            return given
+    return current
 
 
 def _follows_parents(sampler: Any) -> bool:

@@ -62,6 +62,22 @@ def main(database, bootstrap, topic, driver="pymysql"):
         with raises(ZeroDivisionError):
             run_consumer(client, connection, topic, group=topic, handler=note, until="end")
         run_consumer(client, connection, topic, group=topic, handler=note, until="end")
+        check_commit_hooks(client, topic)
+
+
+def check_commit_hooks(client, topic):
+    """A failing hook ends the consumer, but each other hook runs once."""
+
+    def add_hooks(record, connection):
+        transaction.on_commit(lambda: 1 / record.offset)
+        transaction.on_commit(lambda: [].pop(), robust=True)
+        transaction.on_commit(lambda: ran.append(record.offset))
+
+    ran = []
+    for outcome in (raises(ZeroDivisionError), contextlib.nullcontext()):
+        with outcome:
+            run_consumer(client, connection, topic, group=f"{topic}-hooks", handler=add_hooks, until="end")
+    assert ran == [0, 1], ran
 
 
 if __name__ == "__main__":

@@ -12,7 +12,7 @@ import logeion
 from docs.examples.likes_database import run
 from logeion.client.database import sql
 from logeion.client.database.pace import TURNS_MIN_S, Pace
-from logeion.database import StoredOffsetError, run_consumer, run_relay
+from logeion.database import StoredOffsetError, run_consumer, run_relay, save_event
 from tests.database.conftest import note, on, on_all, on_servers
 from tests.database.test_outbox import save
 from tests.harness.broker import running_broker
@@ -50,6 +50,27 @@ def test_a_record_that_fails_only_at_the_commit_is_named(db, consume, send, topi
     skip(db, consume().exception(60), topic, 2)
     consume(until="end").result(60)
     assert db.done() == ["0", "1", "3"]
+
+
+@pytest.mark.parametrize("value_type", [bytes, list])
+def test_each_attempt_gets_the_record_as_it_was_stored(db, topic, logeion_client, monkeypatch, value_type):
+    def handler(record, connection):
+        calls.append((record.offset, len(record.value), len(record.headers)))
+        record.headers.clear()
+        if value_type is list:
+            record.value.clear()
+        if record.offset == 2:
+            raise ZeroDivisionError
+
+    monkeypatch.setattr("logeion.client.database.write_lock.PERIOD_S", 1e12)  # one transaction for the batch
+    typed, calls = logeion.Topic(topic, value=value_type), []
+    with db.transaction() as connection:
+        for _ in range(3):
+            save_event(connection, typed, value_type([1, 2]))
+    run_relay(logeion_client, db, until="end")
+    with pytest.raises(ZeroDivisionError):
+        run_consumer(logeion_client, db, typed, group=topic, handler=handler, until="end")
+    assert calls == [(offset, 2, 1) for offset in (0, 1, 2, 0, 1)] and db.count("logeion_applied") == 2
 
 
 def test_a_record_that_cannot_be_decoded_is_named(db, send, topic, logeion_client):

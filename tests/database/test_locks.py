@@ -19,12 +19,12 @@ from logeion.client.database.sql import digest
 from logeion.database import create_tables, run_relay, save_event
 from tests.database.conftest import on, on_servers
 from tests.database.test_outbox import published, save
+from tests.harness.databases import LOCKING
 from tests.harness.polling import until
 from tests.harness.served import check_out
 from tests.harness.tools import ROOT, require_commit
 
 RELEASE = "302745f6"
-LOCKING = "INSERT INTO logeion_outbox_locks"
 
 
 def keys_of_one_shared_lock(topic):
@@ -106,6 +106,24 @@ def test_a_busy_key_causes_no_serialization_failure(db, level):
         first.commit()
     second.commit()
     assert db.count("logeion_outbox") == 3
+
+
+@pytest.mark.second_tier
+@on("postgresql")
+@pytest.mark.parametrize("level", ["REPEATABLE READ", "SERIALIZABLE"])
+def test_a_save_keeps_its_key_locked_although_a_sweep_deletes_the_row(db, level):
+    save(db, "likes", "a:0")
+    sweeper, saver = db.open(), db.open()
+    run(sweeper, f"SELECT id FROM {locks.TABLE} FOR UPDATE")
+    run(saver, f"SET TRANSACTION ISOLATION LEVEL {level}")
+    with waiting(db, LOCKING, save_event, saver, "likes", b"", b"a"):
+        until(lambda: db.ask("SELECT 1 FROM pg_locks WHERE NOT granted"), 60)
+        run(sweeper, f"DELETE FROM {locks.TABLE}")
+        sweeper.commit()
+    with pytest.raises(Exception, match="lock timeout"):
+        save_event(impatient(db, "postgresql"), "likes", b"", b"a")
+    saver.commit()
+    assert db.count("logeion_outbox") == 2
 
 
 @pytest.mark.release

@@ -14,6 +14,7 @@ import logeion
 from logeion.client.database import publisher, relay, sql
 from logeion.database import run_relay, save_event
 from tests.database.conftest import on_all, on_all_at_release, on_servers
+from tests.harness.databases import LOCKING
 from tests.harness.polling import until
 
 
@@ -89,7 +90,7 @@ def test_of_two_open_transactions_with_one_key_the_second_waits(
     with ThreadPoolExecutor() as pool:
         second = pool.submit(save, db, topic, "a:3")
         try:
-            until(lambda: db.server.sessions("INSERT INTO logeion_outbox_locks"), 30)
+            until(lambda: db.server.sessions(LOCKING), 30)
             save_event(first, topic, b"a:2", b"a")
             assert not second.done()
         finally:

@@ -18,6 +18,8 @@ from docs.examples.likes_database import connect, run
 from tests.harness.polling import until
 from tests.harness.tools import TOOLS, require_file
 
+# How the statements begin that lock an event's key.
+LOCKING = ("INSERT INTO logeion_outbox_locks", "WITH locked AS", "DO $$")
 SERVERS = ("postgresql", "mariadb")
 MYSQLD = TOOLS / "mysql/bin/mysqld"
 
@@ -52,7 +54,7 @@ class Server:
             self.ask(f"CREATE DATABASE {name}")
         return self.url(name)
 
-    def sessions(self, running: str = "") -> list[int]:
+    def sessions(self, running: str | tuple[str, ...] = "") -> list[int]:
         """The sessions in the tests' databases: all, or those that are in a statement which begins with ``running``."""
         if self.kind == "postgresql":
             select = "SELECT pid, datname, CASE state WHEN 'active' THEN query END FROM pg_stat_activity"

@@ -47,7 +47,7 @@ VICTIMS: dict[str, Victim] = {
 }
 # Half of the kills come at the worst moment: a lock on the table's rows stops the victim in this statement.
 WORST = {
-    "web": ("logeion_outbox_locks", "INSERT INTO logeion_outbox_locks"),  # the vote is written, and its event is not
+    "web": ("logeion_outbox_locks", databases.LOCKING),  # the vote is written, and its event is not
     "relay": ("logeion_outbox", "DELETE"),  # the events are published, and still in the outbox
     "counter": ("tally", "UPDATE tally"),  # the event is noted as applied, and is not counted
 }
