@@ -182,7 +182,8 @@ class QueueSettings(TypedDict, total=False):
     max_jobs: int
     """The most jobs that the worker holds: those that run, and those fetched with them. Default: ``1``."""
     job_timeout_ms: int
-    """A job that runs longer is released at the next renewal of its lock. Default: ``43_200_000``."""
+    """A job that runs longer is released at the next renewal of its lock. Its handler is not cancelled, but no longer
+    counts towards ``max_jobs``. Default: ``43_200_000``."""
     auto_offset_reset: Literal["earliest", "latest"]
     """Where a new queue begins. ``"latest"`` leaves that to the group's own setting. Default: ``"earliest"``."""
     fetch_max_bytes: int

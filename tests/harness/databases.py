@@ -63,7 +63,7 @@ class Server:
             rows = self.ask("SELECT id, db, info FROM processlist")
         return [id for id, name, now in rows if (name or "").startswith("test") and (now or "").startswith(running)]
 
-    def end_sessions(self, running: str = "") -> None:
+    def end_sessions(self, running: str | tuple[str, ...] = "") -> None:
         for session in self.sessions(running):
             if self.kind == "postgresql":
                 self.ask(f"SELECT pg_terminate_backend({session}, 20000)")
