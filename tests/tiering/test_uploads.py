@@ -534,7 +534,7 @@ def test_a_sweep_spares_the_chunks_of_an_upload_that_takes_longer_than_the_grace
     async def put_slowly(key, data):
         await put(key, data)
         if key.endswith(names.CHUNK):
-            await asyncio.sleep(3 * machine.GRACE_S)
+            await asyncio.sleep(3 * machine.GRACE_S)  # nothing may happen
 
     monkeypatch.setattr(machine, "SWEEP_S", machine.GRACE_S)
     monkeypatch.setattr(rig.bucket, "put", put_slowly)
