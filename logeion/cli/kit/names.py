@@ -10,7 +10,7 @@ from logeion.cli.kit.common import NOT_FOUND, USAGE, CliError, count
 from logeion.cli.kit.hints import again
 from logeion.cli.kit.terminal import note
 from logeion.client.positions import TopicPartition
-from logeion.errors import LogeionError, UnknownTopicOrPartitionError
+from logeion.errors import KafkaError, LogeionError, UnknownTopicOrPartitionError
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import Admin
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from logeion.client.net.metadata import TopicInfo
 
 # How long to look for a topic: one that was just created may not be known to every broker yet.
-NEW_TOPIC_S = 0.4
+NEW_TOPIC_S, AGAIN_S = 0.4, 0.1
 # How many names are compared at most. More would take too long for a mere suggestion.
 COMPARED = 20_000
 # New topics often have names similar to existing ones, so only a very similar name counts as a typing error.
@@ -35,18 +35,28 @@ def nearest(name: str, names: Iterable[str], alike: float = 0.6) -> str | None:
     return by_form[close[0]] if close else None
 
 
-async def _soon(cluster: Cluster, name: str) -> TopicInfo:
+async def _find_topic(cluster: Cluster, name: str) -> TopicInfo:
+    """The topic. The command's timeout limits the wait for an answer, and ``NEW_TOPIC_S`` only the retries."""
+    from logeion.client import clock
+
     if len(cluster.metadata.brokers) == 1:
         return await cluster.topic(name, fresh=True)  # the only broker knows every topic at once
-    return await cluster.retrying(
-        lambda: cluster.topic(name, fresh=True), what=f"topic {name!r}", deadline_s=NEW_TOPIC_S
-    )
+    retry_until = 0.0
+    while True:
+        await cluster.retrying(lambda: cluster.refresh((name,)), what=f"topic {name!r}")
+        retry_until = retry_until or clock.now() + NEW_TOPIC_S
+        try:
+            return cluster.metadata.topic(name)
+        except KafkaError as error:
+            if not error.retriable or clock.now() >= retry_until:
+                raise
+        await clock.sleep(AGAIN_S)
 
 
 async def existing_topic(cluster: Cluster, name: str) -> TopicInfo:
     """The topic. Raises a CliError with the nearest name if it does not exist, KafkaError for other errors."""
     try:
-        return await _soon(cluster, name)
+        return await _find_topic(cluster, name)
     except UnknownTopicOrPartitionError:
         raise await no_topic(cluster, name) from None
 
@@ -118,7 +128,7 @@ async def topic_to_write(cluster: Cluster, name: str) -> None:
     Raises CliError if the brokers do not create topics automatically.
     """
     try:
-        await _soon(cluster, name)
+        await _find_topic(cluster, name)
         return
     except UnknownTopicOrPartitionError:
         pass
