@@ -155,7 +155,8 @@ class LimitsSection(Section, frozen=True, kw_only=True):
     """Has no effect, but must not be above ``frame_bytes``."""
     in_flight_bytes: Annotated[int, Meta(ge=0, le=2**40)] = 0
     """A connection is not read while it has more than this many bytes in flight. 0: a quarter of its Gateway's share of
-    ``node.memory_bytes`` for requests, at most 128 MiB. A value above that share raises the share."""
+    ``node.memory_bytes`` for requests, at most 128 MiB. A value above that share raises the share. The limit falls
+    in proportion as other connections fill the share."""
     in_flight_requests: Count = 1_000
     """A connection is not read while it has this many unanswered requests."""
     connections: Count = 10_000

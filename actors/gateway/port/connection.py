@@ -74,6 +74,7 @@ class Exchange(FrameOwner):
         "connection",
         "frame",
         "header",
+        "in_reserve",
         "on_closed",
         "request",
         "size",
@@ -86,6 +87,8 @@ class Exchange(FrameOwner):
         # The request's frame, and its bytes. A reader that needs the frame beyond the answer retains it.
         self.frame: Frame = frame
         self.size: int = size
+        # Whether ``Load`` counts these bytes in its reserve.
+        self.in_reserve: bool = False
         self.request: Any = None
         # Whether the response is known to be so small that one step encodes it.
         self.small: bool = False
@@ -145,7 +148,7 @@ class Exchange(FrameOwner):
 
     def frame_ended(self) -> None:
         """The request's bytes are freed. A lane may have kept them beyond ``release``."""
-        self.connection.clients.load.less(self.size)
+        self.connection.clients.load.less(self.size, self.in_reserve)
 
 
 # async def handle(exchange, request) -> response body (the class that ``APIS`` names); None closes the connection. A
@@ -219,6 +222,8 @@ class Connection(Responder):
         self.client_id: str | None = None
         # Whether the client has named librdkafka, or a binding of it, in ApiVersions.
         self.is_librdkafka: bool = False
+        # Whether the last response from the disk took long to leave (``loaded_fetches``).
+        self.reads_slowly: bool = False
         self.closed: bool = False
         # Why the client was sent away, if its operator can mend that: another protocol, or too large a request.
         self.complaint: str = ""
@@ -232,6 +237,8 @@ class Connection(Responder):
         self._in_flight = 0
         self._frame_max = limits.frame_bytes
         self._bytes_max = cluster.config.memory().requests_of_connection
+        self._memory_part: float = self._bytes_max / cluster.config.memory().requests
+        self._waits_for_memory = False
         self._requests_max = limits.in_flight_requests
         self._task: asyncio.Task[None] | None = None
         # The task that encodes the next response, if that is large.
@@ -337,7 +344,7 @@ class Connection(Responder):
         if taps.on:
             trace_client("in", self.peer, header, size)
         exchange = Exchange(self, header, frame, size)
-        self._load.add(size)
+        exchange.in_reserve = self._load.add(size)
         frame.owner = exchange
         self._exchanges.append(exchange)
         self._unstarted += 1
@@ -360,10 +367,14 @@ class Connection(Responder):
         busy = self._starting or at_limit
         if busy or self._stream.congested or (self._throttle is not None and self._throttle.paused):
             self._stream.pause_reading()
-        elif self._load.full:
+        elif not self._load.lets_read(self._in_flight, self._memory_part):
             self._stream.pause_reading()
+            self._waits_for_memory = True
             self._load.wait(self._regulate)
         else:
+            if self._waits_for_memory:
+                self._waits_for_memory = False
+                self._load.forget(self._regulate)
             self._stream.resume_reading()
 
     def _report_limit(self) -> None:

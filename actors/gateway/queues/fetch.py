@@ -183,7 +183,7 @@ class FetchCall(ShareCall):
         self._new = new
         self._exact = request.share_acquire_mode == apis.RECORD_LIMIT
         self._records_left = request.max_records
-        self._bytes_left = min(request.max_bytes, self._partitions.response_max)
+        self._bytes_left = min(request.max_bytes, self._partitions.loaded.response_max)
         now = self._cluster.loop.time()
         # Until when the fetch waits for records, and until when for a Queue that starts.
         self._wait_until = now + (min(request.max_wait_ms, LONGEST_MS) / 1000 if request.min_bytes > 0 else 0)

@@ -520,7 +520,7 @@ class _Reading:
         offset = asked.fetch_offset
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
         request = self.call.request
-        room = min(request.max_bytes, self.call.partitions.response_max) - self.size
+        room = min(request.max_bytes, self.call.partitions.loaded.response_max) - self.size
         limit = min(asked.partition_max_bytes, room)
         if (limit <= 0 and self.size) or len(self.slices) == SLICES_MAX:
             self.complete |= room <= 0
@@ -564,7 +564,7 @@ class _Reading:
         """Count the readable bytes behind the first ``taken`` bytes of this slice."""
         held = committed and state.unstable_from >= 0
         segment, end = (state.stable_segment, state.stable_position) if held else (state.segment, state.position)
-        room = min(self.call.request.max_bytes, self.call.partitions.response_max) - self.size
+        room = min(self.call.request.max_bytes, self.call.partitions.loaded.response_max) - self.size
         if piece.segment != segment or end - piece.position >= room:
             self.complete = True
         else:

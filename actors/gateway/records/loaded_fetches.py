@@ -2,6 +2,9 @@
 
 Without it the kernel would evict a response's pages before they are sent, and ``sendfile`` would wait for the disk in
 the event loop.
+
+Responses shrink as the memory fills, so that many readers fit into it. Slow readers always leave a part to the
+others. See docs/design/reads.md#where-the-bytes-come-from.
 """
 
 from __future__ import annotations
@@ -15,12 +18,16 @@ from typing import NamedTuple
 from logeion.log.reading.view import ByteRange
 
 from ...runtime.cluster.cluster_view import ClusterView
-from ...settings.memory import SETTING
+from ...settings.memory import MIB, SETTING
 from ...storage.cold import ColdReads
 from ..port.connection import Connection, Exchange
 
 # A loaded response counts for this long at most, so that a client that does not read cannot block the others.
 SEND_S = 2.0
+# A reader is slow if its last loaded response took this long to leave. Slow readers fill only this part of the memory.
+SLOW_S, SLOW_PART = 0.1, 3 / 4
+# A response gets this part of the free memory, but does not shrink below this size.
+FREE_PART, SHRUNK_MIN = 1 / 4, MIB
 
 
 class _Waiting(NamedTuple):
@@ -35,38 +42,61 @@ class LoadedFetches:
     def __init__(self, cluster: ClusterView, cold: ColdReads) -> None:
         self.limit: int = cluster.config.memory().loaded_fetches
         self.bytes: int = 0
+        # The most bytes of records in the next response, whatever the client asks for.
+        self.response_max: int = cluster.config.memory().fetch_response
+        self._response_ceiling = self.response_max
         self._cluster = cluster
         self._cold = cold
-        self._sizes: dict[Exchange, int] = {}
-        self._timers: dict[Exchange, asyncio.TimerHandle] = {}
-        self._waiting: dict[Connection, deque[_Waiting]] = {}
+        # The bytes of each response, and whether they are part of ``_slow_bytes``.
+        self._sizes: dict[Exchange, tuple[int, bool]] = {}
+        self._slow_bytes = 0
+        # When each response was loaded, and the timer that ends its reservation.
+        self._sending: dict[Exchange, tuple[float, asyncio.TimerHandle]] = {}
+        # By whether the readers are slow.
+        self._waiting: dict[bool, dict[Connection, deque[_Waiting]]] = {False: {}, True: {}}
 
     def load(
         self, exchange: Exchange, slices: Sequence[ByteRange], missing: Sequence[ByteRange], send: Callable[[], None]
     ) -> None:
         """Call ``send`` once the slices are in the page cache, which lacks those in ``missing``. ``release`` must
         follow."""
-        if self.bytes < self.limit:
+        slow = exchange.connection.reads_slowly
+        if self._has_room(slow):
             self._start(exchange, missing, send)
             return
         # The other slices may be evicted during the wait.
-        self._waiting.setdefault(exchange.connection, deque()).append(_Waiting(exchange, slices, send))
+        self._waiting[slow].setdefault(exchange.connection, deque()).append(_Waiting(exchange, slices, send))
         self._cluster.limit_reports.begin_wait(exchange, SETTING, "the memory for fetches from the disk is in use")
 
     def release(self, exchange: Exchange) -> None:
         """Stop counting this response, if it was loaded."""
-        if exchange in self._timers:
-            self.bytes -= self._sizes.pop(exchange)
-            self._timers.pop(exchange).cancel()
-            while self._waiting and self.bytes < self.limit:
-                self._start_next()
+        if exchange not in self._sending:
+            return
+        loaded_at, timer = self._sending.pop(exchange)
+        timer.cancel()
+        exchange.connection.reads_slowly = self._cluster.loop.time() - loaded_at >= SLOW_S
+        size, was_slow = self._sizes.pop(exchange)
+        self._add_bytes(-size, was_slow)
+        # Slow readers come first, or quick ones could keep them out for ever.
+        for slow in True, False:
+            while self._waiting[slow] and self._has_room(slow):
+                self._start_next(self._waiting[slow])
 
-    def _start_next(self) -> None:
-        connection = next(iter(self._waiting))
-        queue = self._waiting.pop(connection)
+    def _has_room(self, slow: bool) -> bool:
+        return self.bytes < self.limit and not (slow and self._slow_bytes >= self.limit * SLOW_PART)
+
+    def _add_bytes(self, size: int, slow: bool) -> None:
+        self.bytes += size
+        if slow:
+            self._slow_bytes += size
+        self.response_max = min(max(int((self.limit - self.bytes) * FREE_PART), SHRUNK_MIN), self._response_ceiling)
+
+    def _start_next(self, waiting: dict[Connection, deque[_Waiting]]) -> None:
+        connection = next(iter(waiting))
+        queue = waiting.pop(connection)
         exchange, slices, send = queue.popleft()
         if queue:
-            self._waiting[connection] = queue
+            waiting[connection] = queue
         self._cluster.limit_reports.end_wait(exchange)
         if exchange.closed:
             send()
@@ -74,10 +104,13 @@ class LoadedFetches:
             self._start(exchange, slices, send)
 
     def _start(self, exchange: Exchange, slices: Sequence[ByteRange], send: Callable[[], None]) -> None:
-        size = self._sizes[exchange] = sum(piece.size for piece in slices)
-        self.bytes += size
+        size, slow = self._sizes[exchange] = sum(piece.size for piece in slices), exchange.connection.reads_slowly
+        self._add_bytes(size, slow)
         self._cold.load(slices, partial(self._loaded, exchange, send))
 
     def _loaded(self, exchange: Exchange, send: Callable[[], None]) -> None:
-        self._timers[exchange] = self._cluster.after(SEND_S, partial(self.release, exchange))
+        self._sending[exchange] = (
+            self._cluster.loop.time(),
+            self._cluster.after(SEND_S, partial(self.release, exchange)),
+        )
         send()

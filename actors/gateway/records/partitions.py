@@ -72,8 +72,6 @@ class Partitions:
         self.traffic: dict[str, Counters] = defaultdict(Counters)
         self.cold: ColdReads = ColdReads(system)
         self.loaded: LoadedFetches = LoadedFetches(cluster, self.cold)
-        # The most bytes of records in one response, whatever the client asks for.
-        self.response_max: int = cluster.config.memory().fetch_response
         self.outcomes: Outcomes = Outcomes(cluster)
         # The routes by their topics' ids and names, for one version of the image.
         self._by_id: dict[str, Route] = {}
