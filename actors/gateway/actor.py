@@ -151,6 +151,9 @@ class GatewayShell(Shell):
 
     @handles(m.DescribeLogs)
     def _counters(self, lane: Lane, request: int, asked: m.DescribeLogs) -> m.LogsDescribed:
+        if asked.producers_of:
+            producers = self.gateway.partitions.outcomes.producers
+            return m.LogsDescribed(logs=[], producers=producers.list_producers(asked.producers_of, self.loop.time()))
         clients, access = self.gateway.clients, self.gateway.cluster.access
         connections = self.port.connections if self.serves else ()
         listeners = dict.fromkeys((listener.label for listener in self.config.listeners.all()), 0)

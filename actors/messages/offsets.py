@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import msgspec
 
+from logeion.console.shapes import ProducerList
+
 from .base import Message
 
 
@@ -67,11 +69,12 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     """Node to the Node of another host, or to a worker or Gateway: send the figures of the logs that you lead.
 
     ``clients`` asks instead for the clients' traffic, and for the leaders that could take records. ``own`` also asks a
-    process for its followers and usage.
+    process for its followers and usage. ``producers_of`` asks instead for the recent producers of this topic id.
     """
 
     clients: bool = False
     own: bool = False
+    producers_of: str = ""
 
 
 class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -130,6 +133,8 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     failed_logins: dict[str, int] = {}
     denials: int = 0
     throttled: int = 0
+    # None from a release that does not know ``producers_of``.
+    producers: ProducerList | None = None
 
 
 class DescribeSyncs(Message, frozen=True, kw_only=True):

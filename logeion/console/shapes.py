@@ -89,3 +89,27 @@ class Found(msgspec.Struct, kw_only=True):
     searched: int = 0
     whole_bytes: int = 0
     by_field: bool = False
+
+
+class RecentProducer(msgspec.Struct, frozen=True, kw_only=True, gc=False):
+    """What the connections with one client id, user and host have appended to a topic.
+
+    ``records`` and ``bytes`` count since the producer was first listed. ``idle_ms`` is the time since its last batch.
+    """
+
+    client_id: str
+    user: str
+    host: str
+    records_per_s: float
+    bytes_per_s: float
+    records: int
+    bytes: int
+    idle_ms: int
+
+
+class ProducerList(msgspec.Struct, frozen=True, kw_only=True):
+    """A topic's recent producers. ``more``: a limit has left some out. ``problems`` name the nodes that are missing."""
+
+    rows: list[RecentProducer] = []
+    more: bool = False
+    problems: list[str] = []

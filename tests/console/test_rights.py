@@ -226,6 +226,12 @@ READS = {
         lambda port, name: {row.name: row.value for row in port.admin.topic_configs(name)},
         TOPICS,
     ),
+    "/api/topic/producers": Read(
+        "name={}",
+        lambda answer: bool(answer["rows"]),
+        lambda port, name: bool(port.admin.topic(name) and port.admin.users()),
+        TOPICS,
+    ),
     "/api/node/settings": Read(
         "node={}",
         lambda answer: column(answer, "name"),

@@ -31,7 +31,7 @@ async def copy_records(
                 raise errors.UnsupportedVersionError(f"upgrade all nodes, then finalise {MIRROR_VERSION}=1")
             if len(request.mirror) > NAME_MAX:
                 raise errors.InvalidRequestError(f"a mirror's name has at most {NAME_MAX} characters")
-            return await _copy(partitions, request.mirror, asked, deadline)
+            return await _copy(partitions, exchange, request.mirror, asked, deadline)
         except errors.KafkaError as error:
             return apis.PartitionCopied(
                 topic_id=asked.topic_id,
@@ -44,7 +44,7 @@ async def copy_records(
 
 
 async def _copy(
-    partitions: Partitions, mirror: str, asked: apis.PartitionCopy, deadline: Deadline
+    partitions: Partitions, exchange: Exchange, mirror: str, asked: apis.PartitionCopy, deadline: Deadline
 ) -> apis.PartitionCopied:
     topic_id, index = asked.topic_id, asked.partition
     result = apis.PartitionCopied(topic_id=topic_id, partition=index, end=asked.expected_end)
@@ -66,12 +66,15 @@ async def _copy(
         reply = await ask_partition(
             partitions, topic_id, index, partial(append, pad_to), m.Appended, deadline, [records] if records else []
         )
+        offsets = reply.base_offset - result.end
         result.start, result.end = reply.log_start, reply.base_offset
         if reply.differs:
             found = await ask_partition(partitions, topic_id, index, find, m.OffsetFound, deadline)
             result.padded_to = min(found.offset, result.end)
             return result
         partitions.traffic[topic_id].bytes_in += len(records)
+        if records:
+            partitions.outcomes.note_append(exchange, topic_id, offsets, len(records))
     if asked.trim_to > result.start:
         result.start = (await ask_partition(partitions, topic_id, index, trim, m.LogTrimmed, deadline)).low_watermark
     result.matched = True

@@ -82,6 +82,7 @@ class Partitions:
         """Adapt the links to the image, in which these partitions have changed and these topics are gone."""
         for topic in deleted:
             self.traffic.pop(topic.topic_id, None)
+            self.outcomes.producers.forget_topic(topic.topic_id)
             self._deleted.setdefault(topic.name, []).append(topic.topic_id)
         self.follower_reads.follow(touched)
         for key in touched:

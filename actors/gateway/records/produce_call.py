@@ -22,6 +22,7 @@ from ..core.brokers import tell_leader
 from ..core.lane_errors import PARTITION, as_kafka
 from ..core.requests import error_text
 from ..port.connection import Exchange
+from .recent_producers import RecentProducers
 from .traffic import Counters
 from .verification import Verification
 
@@ -30,12 +31,19 @@ _NO_HEADER: Final = b"\xff" * 57 + bytes(4)
 
 
 class Outcomes:
-    """What a gateway keeps of answered batches: the recent refusals."""
+    """What a gateway keeps of answered batches: the recent refusals and producers."""
 
     def __init__(self, cluster: ClusterView) -> None:
         self.cluster: ClusterView = cluster
         self.refusals: Refusals = Refusals()
+        self.producers: RecentProducers = RecentProducers()
         self._aging: asyncio.TimerHandle | None = None
+
+    def note_append(self, exchange: Exchange, topic_id: str, records: int, size: int) -> None:
+        """Count an appended batch for the client that has sent this request."""
+        connection, client_id = exchange.connection, exchange.header.client_id or ""
+        now = self.cluster.loop.time()
+        self.producers.note_batch(topic_id, client_id, connection.principal, connection.peer[0], records, size, now)
 
     def note_refusal(self, producer: Producer, sequence: int) -> None:
         """Note a refused batch, so that later batches of its producer are refused too."""
@@ -106,6 +114,8 @@ class Part:
             traffic.produces += 1
             traffic.records_in += self.count
             traffic.bytes_in += self.size
+        if self.topic is not None:
+            self.call.outcomes.note_append(self.call.exchange, self.topic.topic_id, self.count, self.size)
         self.call.part_done()
 
     def failed(self, error: errors.KafkaError) -> None:

@@ -14,6 +14,7 @@ from ..monitor.groups_api import GroupsApi
 from ..monitor.jobs_api import JobsApi
 from ..monitor.measured import Measured
 from ..monitor.mirrors_api import MirrorsApi
+from ..monitor.producers_api import ProducersApi
 from ..monitor.queues_api import QueuesApi
 from ..monitor.records_api import RecordsApi
 from ..monitor.schemas_api import SchemasApi
@@ -35,6 +36,7 @@ def application(node: NodeView, guard: Guard) -> Starlette:
     routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor, schemas, users).routes, *schemas.routes]
     routes += GroupsApi(monitor, cluster.logs, users).routes
     routes += QueuesApi(monitor, users).routes
+    routes += ProducersApi(monitor, users).routes
     routes += JobsApi(monitor, users).routes
     routes += MirrorsApi(monitor, users).routes
     routes += TransactionsApi(monitor, cluster.logs, late, users).routes

@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 
+from logeion.console.producers import merge_producers
+from logeion.console.shapes import ProducerList
 from logeion.console.time_slices import Recent
 
 from ... import messages as m
@@ -126,6 +128,8 @@ class OffsetsGathering(Component):
         return None
 
     async def _here(self, question: m.DescribeLogs) -> m.LogsDescribed:
+        if question.producers_of:
+            return m.LogsDescribed(logs=[], producers=await self._gather_producers(question))
         if question.clients:
             return await self._clients(question)
         workers = (await self.processes("worker", question)).values()
@@ -141,6 +145,12 @@ class OffsetsGathering(Component):
             return None
         assert hello.topic_id is not None and hello.partition is not None
         return m.LogEnds(hello.topic_id, hello.partition, reply.log_start, reply.high_watermark, reply.size)
+
+    async def _gather_producers(self, question: m.DescribeLogs) -> ProducerList:
+        silent = ProducerList(problems=[f"a gateway of node {self._peers.node} does not answer"])
+        replies = (await self._ask_all("gateway", question)).values()
+        lists = [reply.producers if isinstance(reply, m.LogsDescribed) else None for reply in replies]
+        return merge_producers([listed or silent for listed in lists] or [silent])
 
     async def _clients(self, question: m.DescribeLogs) -> m.LogsDescribed:
         total, connections = m.Traffic(), Counter[str]()

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from logeion.cli.admin.producers import producers
 from logeion.cli.admin.settings import check_unset, print_settings, settings_options, wanted_settings
 from logeion.cli.admin.trim import trim
 from logeion.cli.kit.common import (
@@ -52,6 +53,7 @@ def topic() -> None:
     """Create, list, describe, configure, grow, trim and delete topics."""
 
 
+topic.add_command(producers)
 topic.add_command(trim)
 
 

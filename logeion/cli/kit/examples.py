@@ -23,6 +23,7 @@ topic ls
 topic describe orders  # leaders, replicas and offsets
 topic config orders --set retention.ms=86400000
 topic grow orders 12
+topic producers orders  # who writes to it?
 topic trim orders --before-time 2026-11-01  # delete older records
 topic trim orders:0 --before-offset 500
 topic delete 'test-*'  # all topics of this pattern

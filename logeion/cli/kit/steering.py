@@ -9,7 +9,7 @@ from urllib.parse import urlencode
 import msgspec
 
 from logeion.cli.kit.admin_http import AdminNode, find_nodes
-from logeion.cli.kit.common import CliError, confirm, name_cluster, print_json
+from logeion.cli.kit.common import NOT_FOUND, CliError, confirm, name_cluster, print_json
 from logeion.cli.kit.terminal import in_line, say
 from logeion.console.steering import Fault, Order
 
@@ -34,6 +34,18 @@ class AnyNode:
         """The answer to a question."""
         asked = f"{path}?{urlencode(query, errors='replace')}"
         return _decoded(self._running().request(asked, timeout_s=min(READ_S, self._timeout_s)), shape)
+
+    def get_from_upgraded(self, path: str, shape: type[T], **query: object) -> T:
+        """``get`` for a route that older releases lack. After the status 404 the next node is asked."""
+        self._running()
+        for _ in self._nodes[:]:
+            try:
+                return self.get(path, shape, **query)
+            except CliError as error:
+                if error.exit_code != NOT_FOUND:
+                    raise
+            self._nodes.append(self._nodes.pop(0))
+        raise CliError(f"no node that was reached answers {path}", "upgrade the nodes to this command's release")
 
     def order(self, path: str, order: Order) -> Fault:
         """Have the order carried out. An order is never sent twice."""

@@ -3,7 +3,7 @@
 import { get, getCalmly } from "./api.js";
 import { chart, rates, trend } from "./charts.js";
 import { h, show } from "./dom.js";
-import { bytes, count, sentence, short } from "./format.js";
+import { bytes, count, duration, sentence, short } from "./format.js";
 import {
   badge, button, card, detail, empty, figure, filter, link, linkTo, listing, noneSeen, offered, onDemand, pager,
   PROBLEMS, rowButton, table, tiles,
@@ -47,13 +47,18 @@ export function topicPage(visit) {
   const { name } = visit.parameters;
   const tools = h("div.row");
   let settings;
+  let producers;
 
   async function draw() {
     const topic = await get("topic", { name, ...listing(visit) });
-    // The page does not wait for the settings, because it must stay fresh while a node is silent.
+    // The page does not wait for settings or producers, because it must stay fresh while a node is silent.
     if (topic.may.includes("see_settings")) {
       getCalmly("topic/settings", { name }).catch((error) => ({ error })).then((answer) => (settings = answer));
     }
+    getCalmly("access")
+      .then(({ may }) => may.includes("see_users") && getCalmly("topic/producers", { name }))
+      .catch((error) => ({ error }))
+      .then((answer) => (producers = answer));
     show(tools, topicTools(topic));
     return [
       tiles(
@@ -65,6 +70,7 @@ export function topicPage(visit) {
       ),
       card("Partitions", [partitionTable(topic), pager(visit, topic)]),
       chart("Records per second", [["written", written(topic, topic.at_ms)]]),
+      producers && producersCard(producers),
       topic.may.includes("see_settings") && settings && settingsCard(visit, topic, settings),
     ];
   }
@@ -83,6 +89,24 @@ function topicTools(topic) {
       ["delete", "Delete", () => deleteTopic(topic), "risky"],
     ),
   ];
+}
+
+function producersCard({ rows, more, problems, error }) {
+  if (error) return card("Producers", empty(sentence(error.message)));
+  const listed = table(rows, (row) => JSON.stringify([row.client_id, row.user, row.host]), [
+    ["Client id", (row) => row.client_id || "–", "name"],
+    ["User", "user"],
+    ["Host", "host"],
+    figure("Records/s", "records_per_s", short),
+    detail("Bytes/s", "bytes_per_s", bytes),
+    detail("Records", "records"),
+    detail("Last write", "idle_ms", (ms) => `${duration(ms)} ago`),
+  ]);
+  return card("Producers", [
+    rows.length ? listed : empty("No producer is known from the last hour."),
+    more && h("div.pager", "There are more producers than the list holds."),
+    problems.map((problem) => h("div.pager", `Producers may be missing: ${problem}.`)),
+  ]);
 }
 
 function settingsCard(visit, { name, may }, { rows, destroying, error }) {

@@ -1,0 +1,45 @@
+"""``/api/topic/producers``: who has written to a topic recently, at any Gateway of any node."""
+
+from __future__ import annotations
+
+from logeion.console.access import Need
+from logeion.console.producers import merge_producers
+from logeion.console.routes import Call, Route
+from logeion.console.shapes import ProducerList
+
+from ... import messages as m
+from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, TOPIC
+from .offsets import LOGS_S
+from .queries import Query, topic_named
+from .service import Monitor
+from .user_rights import UserRights
+
+
+class ProducersQuery(Query, frozen=True):
+    """The topic."""
+
+    name: str
+
+
+class ProducersApi:
+    """The route. It names users, so it needs the permissions for the list of users."""
+
+    def __init__(self, monitor: Monitor, users: UserRights) -> None:
+        self._monitor, self._users = monitor, users
+        self.routes: list[Route] = [Route("/api/topic/producers", Need.RECORDS, self._list_producers, for_users=True)]
+
+    async def _list_producers(self, call: Call) -> ProducerList:
+        name = call.query(ProducersQuery).name
+        self._users.need(call, DESCRIBE, TOPIC, name)
+        self._users.need(call, DESCRIBE, CLUSTER)
+        topic = topic_named(self._monitor.node_state.image, name)
+        # An older node closes its lane at an unknown message. With ``clients`` it answers this one, and opens no logs.
+        question = m.DescribeLogs(clients=True, producers_of=topic.topic_id)
+        answers = await self._monitor.offsets.nodes(question, LOGS_S)
+        return merge_producers([_read_answer(node, answer) for node, answer in answers.items()])
+
+
+def _read_answer(node: int, answer: m.LogsDescribed | None) -> ProducerList:
+    if answer is None:
+        return ProducerList(problems=[f"node {node} does not answer"])
+    return answer.producers or ProducerList(problems=[f"node {node} runs an older release"])

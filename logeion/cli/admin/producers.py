@@ -1,0 +1,50 @@
+"""``logeion topic producers``: who writes to a topic."""
+
+from __future__ import annotations
+
+import click
+
+from logeion.cli.kit.common import connection_options, output_option, print_json, print_table, run_client, size_text
+from logeion.cli.kit.terminal import in_line, note, say
+from logeion.cli.kit.units import time_text
+
+
+@click.command()
+@click.argument("name")
+@output_option
+@connection_options
+def producers(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
+    """List who has written to a topic in the last hour: client id, user, host and rate.
+
+    The rates cover the last 10 to 20 seconds. This command needs the admin HTTP of a Logeion node.
+    """
+    import msgspec
+
+    from logeion.cli.kit.names import existing_topic
+    from logeion.cli.kit.steering import AnyNode
+    from logeion.console.shapes import ProducerList
+
+    run_client(bootstrap, timeout_s, lambda cluster: existing_topic(cluster, name))
+    listed = AnyNode(bootstrap, timeout_s).get_from_upgraded("/api/topic/producers", ProducerList, name=name)
+    rows = [
+        [
+            in_line(row.client_id) or None,
+            in_line(row.user),
+            row.host,
+            f"{row.records_per_s:.1f}",
+            size_text(round(row.bytes_per_s)),
+            row.records,
+            f"{time_text(row.idle_ms / 1000)} ago",
+        ]
+        for row in listed.rows
+    ]
+    if output == "json":
+        print_json(msgspec.to_builtins(listed))
+    elif rows:
+        print_table(["client id", "user", "host", "records/s", "bytes/s", "records", "last write"], rows)
+    else:
+        say(f"no producer of {name} is known from the last hour")
+    if listed.more:
+        note("there are more producers than the list holds")
+    for problem in listed.problems:
+        note(f"producers may be missing: {problem}")

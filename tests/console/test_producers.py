@@ -1,0 +1,48 @@
+"""A topic's producers in the command and the console, on two nodes with two Gateways each."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+import pytest
+from playwright.sync_api import Page, expect
+
+import logeion
+from logeion.testing.clusters import Cluster
+from tests.cli import commands
+from tests.console.pages import MARKUP, row
+from tests.console.test_console import browser, page  # noqa: F401
+from tests.harness.browser import running
+from tests.harness.polling import until
+
+pytestmark = pytest.mark.second_tier
+
+
+@pytest.fixture(scope="module")
+def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    settings = {"node.gateways": "2", "controller.session_ms": "4000"}
+    with running(tmp_path_factory.mktemp("producers"), nodes=2, settings=settings) as cluster:
+        cluster.topic(2, name="orders", replication_factor=1)
+        cluster.topic(1, name="quiet", replication_factor=1)
+        for client_id, acks in [*[("shop", -1)] * 8, (MARKUP, 0), ("two\nlines", 1)]:
+            with logeion.connect(cluster.bootstrap, client_id=client_id) as client, client.producer(acks=acks) as out:
+                for number in range(6):
+                    out.send("orders", b"order", partition=number % 2)
+        yield cluster
+
+
+def test_the_command_sums_all_gateways_of_all_nodes(nodes: Cluster) -> None:
+    def count_records() -> dict[str, int]:
+        listed = commands.as_json(nodes.bootstrap, "topic", "producers", "orders")
+        return {producer["client_id"]: producer["records"] for producer in listed["rows"]}
+
+    until(lambda: count_records() == {"shop": 48, MARKUP: 6, "two\nlines": 6}, 60, "all records")
+    assert "two\\nlines " in commands.logeion(nodes.bootstrap, "topic", "producers", "orders").stdout
+    assert "no producer" in commands.logeion(nodes.bootstrap, "topic", "producers", "quiet").stdout
+    mistyped = commands.logeion(nodes.bootstrap, "topic", "producers", "order")
+    assert mistyped.returncode == 3 and "did you mean 'orders'" in mistyped.stderr
+
+
+def test_the_page_shows_a_client_id_as_text(page: Page) -> None:  # noqa: F811
+    page.goto("/#/topic?name=orders")
+    expect(row(page, MARKUP).locator("td")).to_contain_text([MARKUP, "ANONYMOUS", "127.0.0.1"])
