@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -46,3 +47,17 @@ def test_the_command_sums_all_gateways_of_all_nodes(nodes: Cluster) -> None:
 def test_the_page_shows_a_client_id_as_text(page: Page) -> None:  # noqa: F811
     page.goto("/#/topic?name=orders")
     expect(row(page, MARKUP).locator("td")).to_contain_text([MARKUP, "ANONYMOUS", "127.0.0.1"])
+
+
+def test_a_restored_topic_lists_only_the_restore(nodes: Cluster, tmp_path: Path) -> None:
+    topic, backup = nodes.topic(1), str(tmp_path / "backup")
+    nodes.produce(topic, "record")
+    for words in (
+        ("backup", "create", backup, topic),
+        ("topic", "delete", topic, "--yes"),
+        ("backup", "restore", backup),
+    ):
+        done = commands.logeion(nodes.bootstrap, *words)
+        assert done.returncode == 0, done.stderr
+    [producer] = commands.as_json(nodes.bootstrap, "topic", "producers", topic)["rows"]
+    assert (producer["client_id"], producer["records"]) == ("logeion-cli", 1)
