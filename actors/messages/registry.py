@@ -91,7 +91,7 @@ class DecodeParts(ForUser, frozen=True, kw_only=True):
     """Node to its registry: decode these keys and values, each with the header that may name its schema.
 
     ``cut`` limits the characters of each. A schema of several subjects is named by one of ``subjects``, if possible.
-    With ``field``, the text of a part that lacks this field is empty.
+    With ``field``, the text of a part that lacks this field is empty. ``contains`` does the same for a text.
     """
 
     parts: list[tuple[bytes, bytes | None]]
@@ -99,6 +99,7 @@ class DecodeParts(ForUser, frozen=True, kw_only=True):
     cut: int
     field: str = ""
     equals: str | None = None
+    contains: str = ""
 
 
 class DecodedPart(msgspec.Struct, frozen=True, kw_only=True):

@@ -91,7 +91,7 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rig
     if question.field and len(by_schema) > SCHEMAS_MAX:
         raise RegistryError(Code.TOO_LARGE, f"they name more than {SCHEMAS_MAX} schemas")
     parts = {}
-    for schema_id, frames in list(by_schema.items())[:SCHEMAS_MAX]:
+    for schema_id, frames in list(by_schema.items())[: None if question.contains else SCHEMAS_MAX]:
         # The schema may also have been deleted during an earlier job.
         if not (versions := [each for each in store.having(schema_id) if may_read(rights, each.subject)]):
             continue
@@ -100,10 +100,11 @@ async def decoded(store: Store, checkers: Checkers, question: m.DecodeParts, rig
         )
         try:
             sources, framed_parts = store.sources(version.content), list(frames.values())
-            results = await checkers.run(Decode(sources, framed_parts, question.cut, question.field, question.equals))
+            job = Decode(sources, framed_parts, question.cut, question.field, question.equals, question.contains)
+            results = await checkers.run(job)
         except RegistryError as error:
-            if question.field:
-                raise  # an empty text would say that the field is missing
+            if question.field or question.contains:
+                raise  # an empty text would say that the field or text is missing
             results = [("", str(error))] * len(frames)
         for place, (text, problem) in zip(frames, results, strict=True):
             parts[place] = m.DecodedPart(subject=version.subject, version=version.number, text=text, problem=problem)

@@ -10,6 +10,7 @@ import json
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple, cast
 
+from logeion.console.contains import has_text
 from logeion.console.fields import has_field
 from logeion.schemas import InvalidSchemaError, PayloadError, Schema, SchemaError, incompatibilities, parse
 from logeion.schemas.framing import Framed
@@ -145,7 +146,7 @@ class Lay:
 class Decode:
     """For each key or value: the first ``cut`` + 1 characters of its JSON, or else why it does not fit the schema.
 
-    A reason beside JSON is a warning. With ``field``, the JSON that lacks this field is left out.
+    A reason beside JSON is a warning. JSON that lacks the ``field``, or the text ``contains``, is left out.
     """
 
     sources: list[SchemaSource]
@@ -153,6 +154,7 @@ class Decode:
     cut: int
     field: str = ""
     equals: str | None = None
+    contains: str = ""
 
     def run(self) -> list[tuple[str, str]]:
         schema, results = parsed.of(self.sources), []
@@ -161,6 +163,8 @@ class Decode:
                 payload, indexes = framed.payload(schema.format, schema.paths)
                 text = json.dumps(schema.decode(payload, indexes), ensure_ascii=False)
                 if self.field and not has_field(text.encode(errors="replace"), self.field, self.equals):
+                    text = ""
+                if self.contains and not has_text(text.encode(errors="backslashreplace"), self.contains):
                     text = ""
                 text = text[: self.cut + 1].encode(errors="backslashreplace").decode()
                 results.append((text, schema.doubt(payload, indexes)))

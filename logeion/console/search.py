@@ -13,6 +13,7 @@ from logeion.wire.batch import BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError, OversizedError
 from logeion.wire.records import Record, batch_records
 
+from .contains import has_hex, has_text
 from .fields import has_field
 from .shapes import Found, Search, Shown, ShownRecord
 
@@ -36,9 +37,9 @@ def search(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = 
 
     After an error of ``batch_at``, another call with the same ``found`` goes on from there.
     """
-    found = found or Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field))
+    found = found or Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True)
     budget = BUDGET * wanted.share
-    while found.low < found.high and len(found.records) < wanted.limit and budget > 0:
+    while found.low < found.high and not _is_full(found, wanted) and budget > 0:
         batch = _last_batch(batch_at, found.low, found.high) if wanted.backward else batch_at(found.low)
         if batch is None:
             _passed(found, wanted, found.low, found.high)
@@ -48,6 +49,11 @@ def search(batch_at: BatchAt, fate: Fate, wanted: Search, found: Found | None = 
         finally:
             batch.release()
     return found
+
+
+def _is_full(found: Found, wanted: Search) -> bool:
+    undecided = len(found.undecided)
+    return len(found.records) - undecided >= wanted.limit or 0 < wanted.undecided_max <= undecided
 
 
 def _last_batch(batch_at: BatchAt, low: int, high: int) -> ByteRange | None:
@@ -92,23 +98,41 @@ def _search_batch(batch: ByteRange, fate: Fate, wanted: Search, found: Found) ->
         if not (wanted.contains or wanted.field) or (not header.is_control and may_match(record, wanted)):
             visible = _shown_record(record, header, transaction, wanted)
             visible = _with_whole(visible, record, wanted, found) if wanted.whole_bytes else visible
-            if wanted.field and found.records and visible.value and visible.value.problem:
-                # There is no room left for this value. It is the first of the next search.
+            undecided = bool(wanted.undecided_max) and not shows_text(record, wanted)
+            lacks_room = any(part and part.problem for part in (visible.key, visible.value))
+            if lacks_room and found.records and (wanted.field or undecided or found.undecided):
+                # This record is the first of the next search.
                 _passed(found, wanted, record.offset + 1, record.offset)
                 return BUDGET
-            found.records.append(visible)
+            if undecided and lacks_room:
+                found.too_large += 1
+            else:
+                found.records.append(visible)
+                found.undecided += [record.offset] * undecided
         found.searched += 1
-        if len(found.records) == wanted.limit:
+        if _is_full(found, wanted):
             _passed(found, wanted, record.offset, record.offset + 1)
             return cost
     _passed(found, wanted, header.base_offset, header.next_offset)
     return cost
 
 
+def shows_text(record: Record, wanted: Search) -> bool:
+    """Whether the record has the text ``contains``, as far as that is known without its schemas."""
+    text, parts = wanted.contains, parts_of(record)
+    if any(has_text(part, text) for part in parts):
+        return True
+    as_hex = {place for place, part in enumerate(parts) if has_hex(part, text)}
+    if as_hex and wanted.undecided_max:
+        as_hex -= {place for place, whole in enumerate(framed(record)) if whole}
+    return bool(as_hex) or (
+        ": " in text and any(has_text(b": ".join(parts[at : at + 2]), text) for at in range(2, len(parts), 2))
+    )
+
+
 def may_match(record: Record, wanted: Search) -> bool:
-    """Whether the record passes the filters. With ``whole_bytes``, a value that may name a schema has any field."""
-    needle = wanted.contains.encode()
-    if needle and not any(needle in part for part in parts_of(record)):
+    """Whether the record passes the filters, or may pass them when the node that asks has decoded it."""
+    if wanted.contains and not (wanted.undecided_max and any(framed(record))) and not shows_text(record, wanted):
         return False
     if not wanted.field or has_field(record.value or b"", wanted.field, wanted.equals):
         return True

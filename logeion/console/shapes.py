@@ -61,7 +61,8 @@ class Search(msgspec.Struct, frozen=True, kw_only=True):
 
     ``cut`` limits the bytes that are shown of a key or value. ``share`` is this search's part of a request's budget.
     Keys and values that may name a schema are sent whole, up to ``whole_bytes`` in all. With ``field``, a value
-    must have that field or may name a schema; the node that asks then decodes the value.
+    must have that field or may name a schema; the node that asks then decodes the value. That node also decodes up to
+    ``undecided_max`` records beyond ``limit``, of which only a schema tells whether they have the text ``contains``.
     """
 
     partition: int
@@ -75,12 +76,15 @@ class Search(msgspec.Struct, frozen=True, kw_only=True):
     whole_bytes: int = 0
     field: str = ""
     equals: str | None = None
+    undecided_max: int = 0
 
 
 class Found(msgspec.Struct, kw_only=True):
     """The result of a search, in its direction. The offsets from ``low`` to below ``high`` are not searched yet.
 
     ``by_field`` says that the search has obeyed ``Search.field``, which older releases do not know.
+    Without ``by_text`` it has compared only raw bytes. ``undecided`` has the offsets of the records that may lack the
+    text. ``too_large`` counts such records that were left out.
     """
 
     low: int
@@ -89,6 +93,9 @@ class Found(msgspec.Struct, kw_only=True):
     searched: int = 0
     whole_bytes: int = 0
     by_field: bool = False
+    by_text: bool = False
+    undecided: list[int] = []
+    too_large: int = 0
 
 
 class RecentProducer(msgspec.Struct, frozen=True, kw_only=True, gc=False):

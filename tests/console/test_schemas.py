@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
 from collections.abc import Iterator
 from contextlib import suppress
@@ -63,6 +64,40 @@ def test_the_records_of_all_leaders_are_decoded(nodes: Cluster) -> None:
     assert plain == {"text": "00 00 00 00 00 00 00 00", "size": 8, "hex": True, "cut": False}
 
 
+@pytest.mark.parametrize(
+    ("text", "places"),
+    [
+        ('"item": "long', [(0, 1), (1, 1)]),
+        ('header"}', [(0, 2)]),
+        ("00 00", [(0, 3), (0, 4)]),
+        ("ada", [(0, 0), (0, 1), (1, 0), (1, 1)]),
+        ("absent", []),
+    ],
+)
+def test_search_and_download_match_the_shown_text(nodes: Cluster, text: str, places: list[tuple[int, int]]) -> None:
+    query = {"topic": "orders", "contains": text}
+    with httpx.Client(base_url=address(nodes), params=query, trust_env=False, timeout=60) as http:
+        found = until(lambda: not (got := http.get("/api/records").json())["problems"] and got, 60, "all leaders")
+        for records in found["records"], map(json.loads, http.get("/api/download").iter_lines()):
+            assert sorted((record["partition"], record["offset"]) for record in records) == places
+
+
+def test_a_search_goes_on_until_it_is_stopped_or_finds_something(page: Page, nodes: Cluster) -> None:  # noqa: F811
+    topic, encode = nodes.topic(1), parse("AVRO", schema()).encode
+    with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
+        for item in ["wanted", *["x" * 700_000] * 7]:
+            producer.send(topic, prefix(1) + encode({"item": item}))
+    page.route(re.compile("cursor="), lambda route: None)
+    page.goto(f'/#/records?topic={topic}&contains="wanted"')
+    expect(page.locator("main")).to_contain_text("Searching")
+    click(page, "Stop")
+    expect(page.locator("main")).to_contain_text("Stopped")
+    page.unroute_all()
+    click(page, "Continue")
+    expect(page.locator("td.value code")).to_have_text(['{"item": "wanted"}'])
+    expect(page.locator(".pager")).to_contain_text("6 searched")
+
+
 def test_protobuf_without_a_path_is_the_first_message(nodes: Cluster) -> None:
     text = 'syntax = "proto3"; message Order { string item = 1; } message Other {}'
     start = prefix(Rest(nodes.registry_url(1)).register("pathless-value", text, schemaType="PROTOBUF")["id"])
@@ -87,6 +122,9 @@ def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: 
         producer.send("large", prefix(1) + parse("AVRO", schema()).encode({"item": 600_000 * "a"}), partition=0)
     (listed,) = until(lambda: get("api/records?topic=large")["records"], 60, "the record")
     assert "too large" in listed["value"]["problem"]
+    unsearched = get("api/records?topic=large&contains=item")
+    assert not unsearched["records"] and "choose this partition" in unsearched["problems"][0]
+    assert get("api/records?topic=large&contains=item&partition=0")["records"]
     assert len(get("api/record?topic=large&partition=0&offset=0")["value"]["text"]) == 600_012
 
     pid = next(actor["pid"] for actor in nodes.actors() if actor["id"] == "registry/1")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import tempfile
 from contextlib import closing
 from functools import partial
@@ -12,6 +13,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from logeion.console.contains import has_text
 from logeion.console.search import search, shown
 from logeion.console.shapes import Found, Search, Shown
 from logeion.log.reading.view import LogView
@@ -76,3 +78,34 @@ def test_a_damaged_batch_and_a_huge_one_are_named_and_passed() -> None:
 def test_text_that_is_cut_inside_a_character_stays_text() -> None:
     assert shown("aä".encode(), 2) == Shown("a", 3, False, True)
     assert shown(b"a\xc3", 2) == Shown("61 c3", 2, True, False)
+
+
+@given(st.text(), st.text(min_size=1), st.booleans())
+def test_a_text_is_found_however_json_has_escaped_it(before: str, text: str, ascii_only: bool) -> None:
+    assert has_text(json.dumps([before + text], ensure_ascii=ascii_only).encode(), text)
+
+
+@pytest.mark.parametrize(
+    ("text", "offsets"),
+    [("Ö/<", [0]), ("ö", []), ('"id": 7', [0]), ("ff 01", [1]), ("69 64", []), ("trace: abc", [1]), (".*", [])],
+)
+def test_a_search_matches_what_is_shown(text: str, offsets: list[int]) -> None:
+    escaped = Record(offset=0, timestamp=0, value=rb'{"id":7,"to":"\u00D6\/\u003c"}')
+    binary = Record(offset=1, timestamp=0, value=b"\xff\1", headers=[("trace", b"abc")])
+    [found] = pages(build_batch([escaped, binary]), Search(partition=0, high=2, contains=text))
+    assert [record.offset for record in found.records] == offsets
+
+
+@pytest.mark.parametrize("backward", [False, True])
+@pytest.mark.parametrize("undecided_max", [0, 1, 9])
+def test_records_that_may_name_a_schema_go_whole_to_a_node_that_asks_for_them(
+    backward: bool, undecided_max: int
+) -> None:
+    values = [bytes(10), bytes(10), bytes(10), b"tea", bytes(99), b"coffee", bytes(10)]
+    batch = build_batch([Record(offset=offset, timestamp=0, value=value) for offset, value in enumerate(values)])
+    wanted = Search(partition=0, high=7, backward=backward, contains="tea", whole_bytes=25, undecided_max=undecided_max)
+    found = pages(batch, wanted)
+    assert [record.offset for page in found for record in page.records if not record.value.whole] == [3]
+    assert sorted(offset for page in found for offset in page.undecided) == ([0, 1, 2, 6] if undecided_max else [])
+    assert sum(page.too_large for page in found) == bool(undecided_max)
+    assert max(len(page.undecided) for page in found) <= undecided_max

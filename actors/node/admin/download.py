@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 from msgspec import Meta
 
@@ -11,7 +11,7 @@ from logeion.client.admin.places import Place, find_place
 from logeion.client.net.cluster import Cluster
 from logeion.client.record_lines import write_line
 from logeion.console.routes import Call, HttpError, Reply
-from logeion.console.search import Whole, framed, may_match, parts_of
+from logeion.console.search import Whole, framed, may_match, parts_of, shows_text
 from logeion.console.shapes import Search
 
 from ...runtime.cluster.permissions import READ, TOPIC
@@ -29,8 +29,13 @@ PIECE_S = 60.0
 # The line of a binary record is six times as large as the record.
 RECORD_MAX = 8 * 2**20
 
-Line = tuple[bytes, Whole | None]
-"""A line, and its record's value if only the value's schema tells whether the value has the field."""
+
+class Line(NamedTuple):
+    """A record's line, with the parts of which only a schema tells whether they have the field, or the text."""
+
+    content: bytes
+    needs_field: Whole | None
+    needs_text: list[Whole]
 
 
 class Range(Filter, frozen=True, kw_only=True):
@@ -58,9 +63,12 @@ async def _pieces(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[byte
     with kafka.cluster(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
         source, left = _lines(cluster, query, decodes=kafka.schemas.on), query.limit
         while left and (lines := await kafka.run(cluster, lambda _: anext(source, None))) is not None:
-            values = [value for _, value in lines if value is not None]
+            values = [line.needs_field for line in lines if line.needs_field is not None]
             lacking = await kafka.schemas.without_field(call, values, query.field, query.equals)
-            kept = [line for line, value in lines if value not in lacking][:left]
+            lines = [line for line in lines if line.needs_field not in lacking]
+            parts = [part for line in lines for part in line.needs_text]
+            having = await kafka.schemas.find_text(call, parts, query.contains)
+            kept = [line.content for line in lines if not line.needs_text or having & {*line.needs_text}][:left]
             left -= len(kept)
             yield b"".join(kept)
 
@@ -69,7 +77,14 @@ async def _lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncItera
     """Runs in the client's thread. The range ends where the logs end at this moment."""
     partitions = await partitions_of(cluster, query.topic, query.partition)
     ends = await find_place(cluster, partitions, Place(time_ms=query.end_time_ms), committed=query.committed)
-    wanted = Search(partition=0, contains=query.contains, field=query.field, equals=query.equals, whole_bytes=decodes)
+    wanted = Search(
+        partition=0,
+        contains=query.contains,
+        field=query.field,
+        equals=query.equals,
+        whole_bytes=decodes,
+        undecided_max=decodes,
+    )
     yield []
     lines, cost = list[Line](), 0
     for where, last in ends.items():
@@ -84,12 +99,15 @@ async def _lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncItera
                 cost += RECORD_COST
                 if record is not None:
                     cost += (size := sum(map(len, parts_of(record))))
-                    if may_match(record, wanted):
+                    # A record that is too large for a line must not end the download merely because it may match.
+                    if may_match(record, wanted) and (size <= RECORD_MAX or shows_text(record, wanted)):
                         if size > RECORD_MAX:
                             place = f"offset {record.offset} of {where.topic}-{where.partition}"
                             raise HttpError(413, f"the record at {place} has {size} bytes: use `logeion consume`")
                         line = f"{write_line(*where, record)}\n".encode()
-                        lines.append((line, framed(record)[1] if decodes and query.field else None))
+                        needs_field = framed(record)[1] if decodes and query.field else None
+                        undecided = framed(record) if query.contains and not shows_text(record, wanted) else ()
+                        lines.append(Line(line, needs_field, [part for part in undecided if part]))
                         cost += len(line)
                 if cost >= PIECE_BYTES:
                     yield lines

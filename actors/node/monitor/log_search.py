@@ -35,7 +35,7 @@ class LogSearch:
         self._state = state
         self._wanted = wanted
         self._question = partial(m.ReadRemote, topic_id=topic_id, partition=wanted.partition, epoch=state.epoch)
-        self._found = Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field))
+        self._found = Found(low=wanted.low, high=wanted.high, by_field=bool(wanted.field), by_text=True)
         self._chunks: list[m.ChunkCached] = []
         # The aborted transactions of the last batch, if that is remote.
         self._aborted: list[Ended] | None = None

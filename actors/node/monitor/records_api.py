@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import heapq
-from itertools import islice
+from itertools import chain, islice
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
+from logeion.console.search import Whole
 from logeion.console.shapes import Found, Search
 
 from ... import messages as m
@@ -78,12 +79,38 @@ class RecordsApi:
         if len(numbers) > PARTITIONS_MAX:
             problems.append(f"only the first {PARTITIONS_MAX} partitions are searched; choose a partition")
         answers = {number: result for number, result in results.items() if not isinstance(result, str)}
+        if query.contains:
+            problems += await self._filter_by_text(call, query.contains, answers)
         if query.field:
             await self._sift(call, query, [answer.found for answer in answers.values()])
         page = merged(query, answers)
         page["records"] = await self._schemas.decoded(call, topic.name, page["records"], LISTED_BYTES)
         may = self._users.on_topic(call, topic.name)
         return {**page, "partitions": len(topic.partitions), "problems": problems, "may": may}
+
+    async def _filter_by_text(self, call: Call, text: str, answers: dict[int, m.LogSearched]) -> list[str]:
+        """Remove the undecided records that lack the text once they are decoded. Returns what was not searched."""
+        problems, undecided = list[str](), dict[tuple[int, int], list[Whole]]()
+        for number, answer in answers.items():
+            found, offsets = answer.found, set(answer.found.undecided)
+            for record in found.records:
+                if record.offset in offsets:
+                    parts = record.key, record.value
+                    undecided[number, record.offset] = [part.whole for part in parts if part and part.whole]
+            if found.too_large:
+                cure = "choose this partition" if len(answers) > 1 else "use `logeion consume`"
+                problems.append(f"partition {number}: some records are too large to be decoded for the search; {cure}")
+            if found.searched and not found.by_text:
+                problems.append(f"partition {number}: its leader runs an older release, which searches only raw bytes")
+        try:
+            having = await self._schemas.find_text(call, list(chain.from_iterable(undecided.values())), text)
+        except HttpError as error:
+            having = set()
+            problems.append(f"{error}, so some records were searched only as raw bytes")
+        lacking = {place for place, wholes in undecided.items() if having.isdisjoint(wholes)}
+        for number, answer in answers.items():
+            answer.found.records = [record for record in answer.found.records if (number, record.offset) not in lacking]
+        return problems
 
     async def _sift(self, call: Call, query: RecordsQuery, results: list[Found]) -> None:
         """Remove the records whose values name a schema and lack the field. The leaders cannot decode such values."""
@@ -154,6 +181,7 @@ def _searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -> list
             equals=query.equals,
             # Most values that name a schema will lack the field.
             limit=min(GATHERED_MAX if query.field and whole_bytes else query.limit, GATHERED_MAX // len(numbers)),
+            undecided_max=GATHERED_MAX // len(numbers) if query.contains and whole_bytes else 0,
             cut=LISTED_BYTES,
             share=1 / len(numbers),
             whole_bytes=whole_bytes // len(numbers),

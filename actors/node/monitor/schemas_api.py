@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from logeion.console.access import Need
+from logeion.console.contains import has_hex
 from logeion.console.fields import has_field
 from logeion.console.routes import Call, HttpError, Reply, Route
 from logeion.console.search import Whole
@@ -101,6 +102,19 @@ class SchemasApi:
         found = await self._decode(call, question)
         has = (found[at].text if at in found else has_field(data, field, equals) for at, (data, _) in enumerate(values))
         return await asyncio.to_thread(lambda: {value for value, kept in zip(values, has, strict=True) if not kept})
+
+    async def find_text(self, call: Call, parts: list[Whole], text: str) -> set[Whole]:
+        """Those of the keys and values that show the text, as JSON or else as hex. Raises ``HttpError``."""
+        if not parts:
+            return set()
+        found = await self._decode(call, m.DecodeParts(parts=parts, subjects=[], cut=0, contains=text))
+
+        def shows_text(data: bytes, decoded: m.DecodedPart | None) -> bool:
+            return bool(decoded.text) if decoded and (decoded.text or not decoded.problem) else has_hex(data, text)
+
+        return await asyncio.to_thread(
+            lambda: {part for place, part in enumerate(parts) if shows_text(part[0], found.get(place))}
+        )
 
     async def decoded(self, call: Call, topic: str, records: Sequence[ShownRecord], cut: int) -> list[ShownRecord]:
         """The records with JSON in place of the keys and values that name a schema, and without their whole bytes."""

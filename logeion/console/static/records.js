@@ -8,6 +8,8 @@ import { openRecord, transactionBadge } from "./record.js";
 import { download, publish } from "./record_acts.js";
 
 const STARTS = { newest: "Newest", live: "Newest, live", oldest: "Oldest", offset: "Offset", time: "Time" };
+// A search without a match shows its progress this often.
+const SEARCH_MS = 1_500;
 
 export function recordsPage(visit) {
   const { topic } = visit.parameters;
@@ -18,15 +20,20 @@ export function recordsPage(visit) {
     const query = queryOf(visit.parameters);
     const live = visit.parameters.from === "live";
     const search = (last ??= {});
-    // Only a live view asks again, for the records since its last answer.
+    // A live view asks for the records since its last answer.
     if (!search.found) search.found = await get("records", query);
     else if (live) search.found = await withNews(search.found, query);
+    else await searchOn(search, query);
     const { may, partitions } = search.found;
     show(actions, offered(may,
       ["read", "Download", () => download({ name: topic, partitions }, visit.parameters)],
       ["write", "Publish", () => publish({ name: topic, partitions })],
     ));
-    return results(search.found, topic, live, (cursor) => searchFor({ cursor }));
+    const stop = !live && isSearching(search) && (() => {
+      search.stopped = true;
+      visit.change({});
+    });
+    return results(search.found, topic, live, (cursor) => searchFor({ cursor }), stop);
   }
   function searchFor(parameters) {
     last = undefined;
@@ -42,6 +49,19 @@ function queryOf({ topic, partition, from = "newest", offset, time, contains, fi
   const time_ms = from === "time" && time ? new Date(time).getTime() : "";
   const start = { order, time_ms, offset: from === "offset" ? offset : "" };
   return { topic, partition, ...start, contains, field, equals: field && equals, limit: limit || 50, cursor };
+}
+
+const isSearching = ({ found, stopped }) => found.more && !found.records.length && !stopped;
+
+async function searchOn(search, query) {
+  const end = performance.now() + SEARCH_MS;
+  while (isSearching(search) && performance.now() < end) {
+    const { found } = search;
+    const next = await get("records", { ...query, cursor: found.cursor });
+    if (search.stopped || search.found !== found) return;
+    const problems = [...new Set([...found.problems, ...next.problems])];
+    search.found = { ...next, problems, searched: found.searched + next.searched };
+  }
 }
 
 async function withNews(found, query) {
@@ -79,7 +99,7 @@ function form(parameters, searchFor) {
   );
 }
 
-function results(found, topic, live, goOn) {
+function results(found, topic, live, goOn, stop) {
   const open = ({ partition, offset }) => openRecord({ topic, partition, offset }, found.may);
   const rows = table(found.records, (record) => `${record.partition} ${record.offset}`, [
     ["Partition", "partition", "number.wide"],
@@ -89,10 +109,11 @@ function results(found, topic, live, goOn) {
     ["Value", valueCell, "value"],
     ["Size", (record) => record.value && bytes(record.value.size), "number.wide.muted"],
   ], open);
-  const none = found.more && !live ? "No match so far. The search has stopped at its limit." : "No records.";
+  const none = found.more && !live ? `No match so far. ${stop ? "Searching…" : "Stopped."}` : "No records.";
+  const action = stop ? button("Stop", stop) : button("Continue", () => goOn(found.cursor));
   const footer = h("div.pager",
     h("span", `${plural(found.records.length, "record")} shown, ${count(found.searched)} searched`),
-    live ? badge("live", "good") : found.more && button("Continue", () => goOn(found.cursor)),
+    live ? badge("live", "good") : found.more && action,
   );
   return [
     found.problems.slice(0, 5).map((problem) => notice("warn", sentence(problem))),

@@ -95,7 +95,7 @@ function producersCard({ rows, more, problems, error }) {
   if (error) return card("Producers", empty(sentence(error.message)));
   const listed = table(rows, (row) => JSON.stringify([row.client_id, row.user, row.host]), [
     ["Client id", (row) => row.client_id || "–", "name"],
-    ["User", "user"],
+    ["User", "user", "wide"],
     ["Host", "host"],
     figure("Records/s", "records_per_s", short),
     detail("Bytes/s", "bytes_per_s", bytes),
