@@ -99,7 +99,7 @@ function producersCard({ rows, more, problems, error }) {
     ["Host", "host"],
     figure("Records/s", "records_per_s", short),
     detail("Bytes/s", "bytes_per_s", bytes),
-    detail("Records", "records"),
+    detail("Records written", "records"),
     detail("Last write", "idle_ms", (ms) => `${duration(ms)} ago`),
   ]);
   return card("Producers", [
