@@ -2,12 +2,20 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Iterator
 from typing import Any
 
 from logeion.wire import apis
-from logeion.wire.errors import InvalidTxnStateError
+from logeion.wire.errors import (
+    InvalidProducerIdMappingError,
+    InvalidTxnStateError,
+    LogeionError,
+    ProducerFencedError,
+    TransactionalIdNotFoundError,
+)
 
+from .. import clock
 from ..consumer.group_offsets import CommittedOffset
 from ..net.cluster import Cluster
 from ..net.connection import API_VERSIONS
@@ -18,7 +26,9 @@ from .sender import INIT_PRODUCER_ID, PRODUCE
 from .transaction_accumulator import TransactionAccumulator
 from .transaction_offsets import GroupIdentity, Offsets
 
-ADD_PARTITIONS, ADD_OFFSETS, END_TXN, TXN_OFFSET_COMMIT = 24, 25, 26, 28
+ADD_PARTITIONS, ADD_OFFSETS, END_TXN, TXN_OFFSET_COMMIT, DESCRIBE_TRANSACTIONS = 24, 25, 26, 28, 65
+# After this long without a transaction, a producer checks that it still has its id. The check may take CHECK_S.
+QUIET_S, CHECK_S = 60.0, 5.0
 # The newest API versions of transaction version 1. A broker takes a newer request as one of transaction version 2.
 VERSION_1 = {PRODUCE: 11, ADD_PARTITIONS: 3, END_TXN: 4, TXN_OFFSET_COMMIT: 4}
 
@@ -44,6 +54,8 @@ class TransactionRequests:
         self._purpose = cluster.own_purpose("transaction")
         self._coordinator = self._coordinator_of(TRANSACTION, self._state.transactional_id)
         self._groups: dict[str, Coordinator] = {}
+        # By the wall clock, as the id's expiry is. The monotonic clock stands while a host is suspended.
+        self._used_at = time.time()
 
     def newest(self, api_key: int) -> int | None:
         """The newest version of this API that the producer may use; None: any."""
@@ -58,9 +70,52 @@ class TransactionRequests:
         answer = await self._coordinator.ask(INIT_PRODUCER_ID, request)
         self._accumulator.set_producer_id(answer.producer_id, answer.producer_epoch)
         self._state.version = max(1, min(level, self._max_version))
-        self._state.needs_epoch = False
+        self._state.needs_epoch, self._used_at = False, time.time()
         for coordinator in (self._coordinator, *self._groups.values()):
             coordinator.unanswered = 0
+
+    async def check_after_pause(self) -> None:
+        """Notes in the state whether the id has expired or was taken, if the producer has been quiet."""
+        if self._is_quiet():
+            if not await self._check_owner():
+                self._state.needs_epoch = True
+            self._used_at = time.time()
+
+    async def watch_owner(self) -> None:
+        """Lets a quiet producer learn that it is fenced. Once the id has expired, no broker can tell that any more."""
+        while True:
+            await clock.sleep(QUIET_S)
+            if self._is_quiet():
+                await self._check_owner()
+
+    def _is_quiet(self) -> bool:
+        state = self._state
+        return not (state.needs_epoch or state.started or state.failure) and abs(time.time() - self._used_at) >= QUIET_S
+
+    async def _check_owner(self) -> bool:
+        """Fences this producer if another one has its id. Returns False if the id has expired.
+
+        InitProducerId would not do: with it, a fenced producer aborts its successor's transaction on Apache Kafka.
+        """
+        name, own = self._state.transactional_id, self._accumulator
+        request, used_at = apis.DescribeTransactionsRequest(transactional_ids=[name]), self._used_at
+        try:
+            async with clock.timeout(CHECK_S):
+                answer = await self._coordinator_of(TRANSACTION, name).ask(
+                    DESCRIBE_TRANSACTIONS,
+                    request,
+                    lambda answer: [(found.error_code, repr(name)) for found in answer.transaction_states],
+                )
+        except (LogeionError, TimeoutError) as error:  # without an answer, the next transaction finds out
+            return not isinstance(error, TransactionalIdNotFoundError)
+        for found in answer.transaction_states:
+            if found.producer_id == own.producer_id:
+                is_taken = found.producer_epoch > own.producer_epoch
+            else:  # a transaction that has used up the epochs ends under the earlier producer id
+                is_taken = not found.transaction_state.startswith("Prepare")
+            if is_taken and self._used_at == used_at and self._is_quiet():
+                self._state.fail(ProducerFencedError("a newer producer has this transactional id"))
+        return True
 
     async def add_partitions(self, slots: list[Slot]) -> None:
         """Adds partitions to a transaction of version 1."""
@@ -101,9 +156,15 @@ class TransactionRequests:
         """Commits or aborts the transaction."""
         if not self._state.started:
             return
+        self._used_at = time.time()
         request = apis.EndTxnRequest(committed=commit, **self._producer())
         try:
             answer = await self._coordinator.ask(END_TXN, request, newest=self.newest(END_TXN))
+        except InvalidProducerIdMappingError:
+            if commit:
+                raise
+            await self.new_epoch()  # the id has expired; this is refused if another producer has it now
+            return
         except InvalidTxnStateError:
             if commit:
                 raise

@@ -57,6 +57,7 @@ class TransactionSender(Sender):
         self._sources: Sequence[TransactionSource] = ()
         self._chosen: dict[str, dict[TopicPartition, CommittedOffset]] = {}  # by group, in this transaction
         self._adding: asyncio.Task[None] | None = None
+        self._watching: asyncio.Task[None] | None = None
 
     async def init(self) -> None:
         """Fences earlier producers with this transactional id, and ends their transaction."""
@@ -71,6 +72,8 @@ class TransactionSender(Sender):
             try:
                 if self.state.phase is Phase.ABORTING:
                     await self._abort()
+                await self._ask.check_after_pause()
+                self.state.raise_failure()
                 await self._init()
             except BaseException as error:
                 await _rewind(sources)  # or the next transaction would commit the offsets of unprocessed records
@@ -175,6 +178,8 @@ class TransactionSender(Sender):
                 await self._ask.new_epoch()
             except LogeionError as error:
                 raise self.state.refused("init_transactions", error) from error
+        if self._watching is None and not self.ended:
+            self._watching = self._beside(self._ask.watch_owner())
 
     async def _send_all(self) -> None:
         self._flushing += 1  # the records leave while the offsets are sent

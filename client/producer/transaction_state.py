@@ -31,10 +31,10 @@ from ..errors import (
 from ..net.retries import advise
 
 # An abort does not help after these errors. INVALID_PRODUCER_EPOCH from a partition is not among them: only the
-# coordinator knows whether the transaction has timed out or the producer is fenced.
+# coordinator knows whether the transaction has timed out or the producer is fenced. Nor is
+# INVALID_PRODUCER_ID_MAPPING: the abort finds out whether the id has expired or belongs to another producer.
 FATAL = (
     ClusterAuthorizationFailedError,
-    InvalidProducerIdMappingError,
     ProducerFencedError,
     TransactionalIdAuthorizationFailedError,
     UnsupportedVersionError,

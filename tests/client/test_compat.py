@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import importlib
 import time
 import uuid
@@ -11,6 +12,7 @@ from typing import Any
 
 import pytest
 
+import logeion
 from tests.harness.error_codes import Code
 from tests.harness.polling import until
 
@@ -347,3 +349,18 @@ def test_transactions_are_aborted_committed_described_and_fenced(
             newer.init_transactions()
         with pytest.raises(errors_of(kafka).ProducerFencedError):
             producer.commit_transaction()
+
+
+@pytest.mark.not_on_tansu("DeleteRecords is not tried there")
+def test_a_position_that_was_deleted_goes_to_the_end_by_default(
+    kafka: ModuleType, bootstrap: str, topic: str, producer: Any
+) -> None:
+    for _ in range(3):
+        producer.send(topic, b"old", partition=0).get(30)
+    with logeion.connect(bootstrap) as client:
+        client.admin.delete_records(topic, 0, 1)
+    tp = kafka.TopicPartition(topic, 0)
+    with contextlib.closing(kafka.KafkaConsumer(bootstrap_servers=bootstrap)) as consumer:
+        consumer.assign([tp])
+        consumer.seek(tp, 0)
+        assert until(lambda: consumer.poll(timeout_ms=100) or consumer.position(tp), 30) == 3

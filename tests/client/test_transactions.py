@@ -14,6 +14,7 @@ import pytest
 import logeion
 from logeion import TopicPartition, TransactionFailedError, TransactionFatalError, TransactionStateError, errors
 from logeion.client.aio import subscriber
+from logeion.client.producer import transaction_requests
 from logeion.client.producer.transaction_state import TransactionState
 from tests.client.transactions import committed, member
 from tests.harness.polling import until
@@ -119,6 +120,22 @@ def test_a_new_producer_fences_the_old_one(
     with pytest.raises(TransactionFatalError):
         producer.begin_transaction()
     assert committed(kafka_bootstrap, name) == [b"new"]
+
+
+def test_a_fenced_producer_that_wakes_after_a_pause_leaves_its_successors_transaction_alone(
+    kafka_bootstrap: str, client: logeion.Client, producer: logeion.Producer, name: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    producer.init_transactions()
+    with client.producer(transactional_id=name) as newer:
+        newer.init_transactions()
+        monkeypatch.setattr(transaction_requests, "QUIET_S", 0.001)
+        monkeypatch.setattr(transaction_requests, "CHECK_S", 60)
+        for value in (b"0", b"1"):
+            with newer.transaction():
+                newer.send(name, value, partition=0).result()
+                with pytest.raises(TransactionFatalError, match="no other producer"):
+                    producer.begin_transaction()
+    assert committed(kafka_bootstrap, name) == [b"0", b"1"]
 
 
 @pytest.mark.second_tier
@@ -301,7 +318,7 @@ def test_only_records_replace_a_chosen_offset_and_markers_do_not(kafka_bootstrap
 
 
 def test_the_error_for_a_forgotten_producer_names_the_expiry() -> None:
-    failure = TransactionState("idle").fail(errors.InvalidProducerIdMappingError("EndTxn"))
+    failure = TransactionState("idle").refused("commit_transaction", errors.InvalidProducerIdMappingError("EndTxn"))
     assert "transactional.id.expiration.ms" in failure.hint
 
 
