@@ -189,6 +189,8 @@ class Task:
         A record that is more than 5 seconds ahead of the clock is handled, but does not move the time. If all records
         have been ahead for a minute, the time follows the clock. A record whose ``time=`` is ahead also holds its input
         back until the task's other inputs are drained.
+
+        The time goes back only after a wrong clock, when a record finds it more than a minute ahead of the clock.
         """
         return self._draft.time.now_ms
 

@@ -82,6 +82,7 @@ class Machine:
         self.partition: int = partition
         self.failures: list[Failure] = []  # the uncommitted calls that were skipped or dead-lettered
         self.keys: KeyCheck | None = None  # the tasks of a process share one
+        self.doubts_clock: bool = False  # the wall clock has just stepped, so ``idle`` must not follow it yet
         self._processor = processor
         self._partitions = partitions
         self._checkpoint = checkpoint
@@ -93,6 +94,8 @@ class Machine:
         for state in processor.states:
             if isinstance(state, Versions):
                 rows[state] = VersionRows(state.topic.name, schemas[0].store, checkpoint.horizons)
+            elif isinstance(state, Windows):
+                self._time.add_window(state.name)
         self._draft = Draft(rows, *schemas, self._time)
         self._task = Task(partition, self._draft)
         self._inputs = [
@@ -160,6 +163,11 @@ class Machine:
         return self._time.now_ms
 
     @property
+    def set_back_ms(self) -> int:
+        """How far stream time was ahead of the clock, if it was set back since the last commit."""
+        return self._time.set_back_ms
+
+    @property
     def hungry(self) -> list[TopicPartition]:
         """The inputs without a record."""
         return [source.where for source in self._by_topic.values() if source.hungry]
@@ -217,7 +225,7 @@ class Machine:
         if (exchange is not None and exchange.holds_back(source)) or source is None:
             confirmed = all(each.fresh and not each.lags for each in self._inputs)
             confirmed = confirmed and (exchange is None or exchange.is_silent(draft.wall_ms))
-            return time.waited(draft.wall_ms, confirmed=confirmed)
+            return not self.doubts_clock and time.waited(draft.wall_ms, confirmed=confirmed)
         if (kind := type(source.head)) is Arrival:
             assert isinstance(source, Receiver)
             source.end_batch()
@@ -375,7 +383,7 @@ class Machine:
         draft, before = self._draft, self._mark
         mark = Mark(self._processor.name, self.partition, self._partitions, self._mark_ms, idle, self._empty)
         if idle and before is not None and before.idle:
-            is_news = draft.wall_ms >= self._marked_ms + MARK_AGAIN_MS
+            is_news = abs(draft.wall_ms - self._marked_ms) >= MARK_AGAIN_MS
         else:
             is_news = mark != before
         if is_news:
@@ -387,7 +395,7 @@ class Machine:
     @property
     def _mark_ms(self) -> int:
         """The time for a mark: rows that are due and not fired yet hold it back."""
-        now_ms = self._time.now_ms
+        now_ms = self._time.time_to_tell(self._draft.wall_ms)
         if self._exchange is not None and self._time.times.highest_ms < 0:
             now_ms = self._exchange.turn_ms_reached  # no key has come to this task
         if self._draft.soonest_ms <= now_ms:
@@ -461,6 +469,7 @@ class Machine:
         self.failures, self._checkpoint_rows = [], {}
         for source in self._by_topic.values():
             source.processed = 0
+        self._time.set_back_ms = 0
         self._draft.saved()
 
     def dropped(self) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import logging
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 from .machine import Counts, Machine
 from .processor import Processor
@@ -44,6 +44,12 @@ class Notices:
         if (laggard := machine.laggard) is not None and laggard not in self._laggards:
             self._laggards.add(laggard)
             log.warning("the time of %r waits for %s", processor, laggard)
+        if machine.set_back_ms:
+            log.warning(
+                "%r sets the stream time of task %d back: it was ahead of the clock by %s. Windows and timers may have "
+                "been due too early, and are not repeated. Check the clocks of the processor's hosts",
+                *(processor, machine.partition, timedelta(seconds=machine.set_back_ms // 1000)),
+            )
         late, by_idle = machine.late
         advice = IDLE_ADVICE if by_idle else ADVICE
         if late and now_s >= self._next_s.get(advice, now_s):

@@ -170,6 +170,11 @@ class Processor:
 
         A table that is ``everywhere`` is loaded first, and then follows the topic regardless of time.
 
+        Create the topic with ``cleanup.policy=compact``. Otherwise a table lacks what retention has deleted before it
+        is loaded. A table that is ``everywhere`` is loaded again on each new host, and when its file is lost or too far
+        behind. Any other table is loaded once, and then lives in its changelog. A table that is behind for longer than
+        the topic's ``delete.retention.ms`` may keep deleted keys. The processor warns in each of these cases.
+
         A task does not wait for records that have not reached the broker. So without ``history``, a stream that arrives
         seconds behind its table sees later values than a replay does, also with ``idle=None``. Timers and out-of-order
         records can see later values too.
@@ -181,9 +186,9 @@ class Processor:
         read again; for a repartitioned table that is refused.
 
         The table keeps its input's payloads, and with Avro their writers' schemas. A changed class therefore gets what
-        a consumer would get, also the fields that the old class lacked. The input is not read again, so its retention
-        does no harm. Avro and Protobuf follow their own rules, such as an Enum's ``UNKNOWN``. In all codecs, new
-        validators apply to old rows, and may change their values.
+        a consumer would get, also the fields that the old class lacked. The input is not read again for that. Avro and
+        Protobuf follow their own rules, such as an Enum's ``UNKNOWN``. In all codecs, new validators apply to old rows,
+        and may change their values.
         """
         name = f"of-{_typed(topic).name}"
         changelog = self._changelog(name)

@@ -211,7 +211,7 @@ class Table(Lookup[K, V]):
 
     def __setitem__(self, key: K, value: V) -> None:
         draft, rows = current(self)
-        due_ms = None if self._ttl_ms is None else max(draft.time_ms, draft.time.now_ms) + self._ttl_ms
+        due_ms = None if self._ttl_ms is None else max(draft.time_ms, draft.time.ttl_start_ms) + self._ttl_ms
         draft.put(rows, self.encoded_key(key), self.encoded_value(value), due_ms)
 
     def __delitem__(self, key: K) -> None:

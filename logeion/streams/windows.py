@@ -174,20 +174,24 @@ class FixedWindows(Windows):
 
     def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         time_ms, add = draft.time_ms, self._aggregation.add
-        age_ms = newest_ms = time_ms % self._every_ms  # how long before the record a window starts
+        emitted, is_added = draft.time.emitted[self.name], False
+        age_ms = time_ms % self._every_ms  # how long before the record a window starts
         while age_ms < self._size_ms and age_ms <= time_ms:
             start_ms = time_ms - age_ms
             if (due_ms := start_ms + self._open_ms) <= draft.time.now_ms:
                 break
-            row_key = start_ms.to_bytes(8) + key
-            total = add(self._total(rows.get(row_key)[0]), value)
-            draft.put(rows, row_key, self.encoded_value(total), due_ms)
+            if not (emitted.sealed and emitted.is_sealed(due_ms)):
+                row_key, is_added = start_ms.to_bytes(8) + key, True
+                total = add(self._total(rows.get(row_key)[0]), value)
+                draft.put(rows, row_key, self.encoded_value(total), due_ms)
             age_ms += self._every_ms
-        return age_ms != newest_ms
+        return is_added
 
     def expire(self, draft: Draft, rows: Rows, key: bytes) -> Due:
         """Deletes a window. Returns the call that emits it."""
-        emit = self._closed(key[8:], *self._span(int.from_bytes(key[:8], signed=True)), rows.get(key)[0])
+        start_ms, end_ms = self._span(int.from_bytes(key[:8], signed=True))
+        emit = self._closed(key[8:], start_ms, end_ms, rows.get(key)[0])
+        draft.time.emitted[self.name].add(end_ms + self.delay_ms, end_ms + self.delay_ms)
         draft.put(rows, key, None)
         return emit
 
@@ -210,13 +214,14 @@ class DailyWindows(FixedWindows):
 
     def _add(self, draft: Draft, rows: Rows, key: bytes, value: Any) -> bool:
         day = self._days.of(draft.time_ms)
-        first = newest = day - day % self._every
+        first, is_added = day - day % self._every, False
         while first + self._size > day and (due_ms := self._span(first)[1] + self.delay_ms) > draft.time.now_ms:
-            row_key = first.to_bytes(8, signed=True) + key
-            total = self._aggregation.add(self._total(rows.get(row_key)[0]), value)
-            draft.put(rows, row_key, self.encoded_value(total), due_ms)
+            if not draft.time.emitted[self.name].is_sealed(due_ms):
+                row_key, is_added = first.to_bytes(8, signed=True) + key, True
+                total = self._aggregation.add(self._total(rows.get(row_key)[0]), value)
+                draft.put(rows, row_key, self.encoded_value(total), due_ms)
             first -= self._every
-        return first != newest
+        return is_added
 
     def _span(self, start: int) -> tuple[int, int]:
         return self._days.start_ms(start), self._days.start_ms(start + self._size)
@@ -243,6 +248,8 @@ class SessionWindows(Windows):
         start_ms, end_ms = time_ms, time_ms + 1
         if joined:
             start_ms, end_ms = min(start_ms, joined[0][0]), max(end_ms, joined[-1][1])
+        elif draft.time.emitted[self.name].is_sealed(time_ms):
+            return False
         if end_ms + self.delay_ms <= draft.time.now_ms:
             return False
         total = functools.reduce(self._merge, [self._total(kept[2]) for kept in joined] or [self._total(None)])
@@ -254,6 +261,7 @@ class SessionWindows(Windows):
         """Deletes the key's first session. Returns the call that emits it."""
         first, *later = self._sessions(rows, key)
         emit = self._closed(key, *first)
+        draft.time.emitted[self.name].add(first[0], first[1] - 1)
         self._keep(draft, rows, key, later)
         return emit
 

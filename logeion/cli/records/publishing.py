@@ -20,6 +20,7 @@ from logeion.client.errors import BufferFullError, said
 from logeion.client.producer.batches import OutgoingBatch
 from logeion.client.producer.producer import Delivery, Producer
 from logeion.client.producer.record_bytes import size_bound
+from logeion.client.producer.retention import DueRecords
 from logeion.errors import UnknownTopicOrPartitionError
 
 # The time after Ctrl-C, in seconds, for outstanding answers and for counting the rest of a file.
@@ -48,6 +49,7 @@ class Publishing:
         self.items: Source = items(names)
         self._items_of = items
         self.on_read: Callable[[bytes], object] | None = None  # gets each piece of the input
+        self.due_records: DueRecords | None = None
         self._topic = topic
         self._sources = sources
         self._each = each
@@ -96,7 +98,7 @@ class Publishing:
         outcome, topic, place = self.outcome, self._topic, producer.place
         done, clock = 0, time.monotonic
         while (piece := await self._next(feed)) is not None:
-            now = time.time_ns() // 1_000_000
+            oldest = now = time.time_ns() // 1_000_000
             if self.on_read is not None:
                 self.on_read(piece)
             outcome.unsent = 1  # the current record
@@ -108,6 +110,8 @@ class Publishing:
                 value, key, headers, partition, stamp = item
                 if stamp is None:
                     stamp = now
+                elif 0 <= stamp < oldest:
+                    oldest = stamp
                 try:
                     batch, index = place(topic, value, key, headers, partition, stamp)
                 except (BufferFullError, UnknownTopicOrPartitionError):
@@ -117,6 +121,8 @@ class Publishing:
                     self._said.append(Delivery(batch, index, stamp))
             outcome.unsent = 0
             done += len(piece)
+            if self.due_records is not None and (warning := await self.due_records.check_age(topic, now - oldest)):
+                note(f"warning: {warning}")
             if self._each:
                 await producer.flush()
                 self._say()

@@ -33,10 +33,12 @@ class Copy:
         for tp, span in spans.items():
             if (place := known.get(tp)) is None:
                 continue
-            if place.topic_id != span.topic_id or not span.start <= place.offset <= span.end:
+            if place.topic_id != span.topic_id or place.offset > span.end:
                 why = "is not the partition that it was copied from"
+            elif place.offset < span.start:
+                why = "has lost records that the file lacks, by retention or a trim"
             # One offset behind is the marker of the last commit.
-            elif place.offset + 1 < span.end and now_ms - place.complete_ms >= tombstones_kept_ms(tp.topic):
+            elif place.offset + 1 < span.end and abs(now_ms - place.complete_ms) >= tombstones_kept_ms(tp.topic):
                 why = "may have lost tombstones since"
             else:
                 continue
@@ -44,6 +46,7 @@ class Copy:
             store.empty()
             known = {}
             break
+        self.continued: Mapping[TopicPartition, Place] = known  # the places that the file had
         self.places: dict[TopicPartition, Place] = {
             tp: known.get(tp) or Place(span.topic_id, span.start, now_ms) for tp, span in spans.items()
         }

@@ -21,13 +21,14 @@ from logeion.wire.errors import (
 
 from ..errors import StreamsError
 from ..processor import Processor
+from ..state.rows import NEVER
 from ..task.changelogs import start_anew
+from ..task.table_gaps import TOMBSTONES_KEPT_MS
 
 # Only closed segments are compacted, and a start without a file reads all the rest.
 CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(32 * 1024 * 1024), "segment.ms": "3600000"}
 # The tasks delete what they have processed. Retention would delete the rest while the processor is stopped.
 EXCHANGE_CONFIGS = CHANGELOG_CONFIGS | {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
-TOMBSTONES_KEPT_MS = 86_400_000
 # How long a new topic may take to become known, and how often the topics are looked at.
 APPEAR_S, WATCH_S = 2.0, 2.0
 # Inputs grow one after the other. A running processor without state waits so long for the last.
@@ -156,7 +157,9 @@ async def changed(cluster: Cluster, processor: Processor, topics: Mapping[str, T
 
 
 async def tombstones_kept_ms(cluster: Cluster, topic: str) -> int:
-    """The topic's ``delete.retention.ms``, or Kafka's default if this user may not see it."""
+    """The topic's ``delete.retention.ms``, or Kafka's default if this user may not see it. NEVER without compaction."""
+    if await _setting(cluster, topic, "cleanup.policy") == "delete":
+        return NEVER
     return int(await _setting(cluster, topic, "delete.retention.ms") or TOMBSTONES_KEPT_MS)
 
 

@@ -23,6 +23,7 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.net.retries import backoff_s
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.producer.deliveries import Delivery
+from logeion.client.producer.retention import fetch_retention
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.wire import errors
 
@@ -31,6 +32,7 @@ from ..errors import DamagedError, ProcessingError, StreamsError
 from ..machine import Counts, Machine
 from ..notices import Notices, warn_of_overdue_timers
 from ..processor import Processor
+from ..state.clock_steps import ClockSteps
 from ..state.store import Store
 from ..state.stored_schemas import LOCAL, Schemas, Unframe
 from ..task.changelogs import looked_up_rows, rows_of
@@ -42,6 +44,7 @@ from .group import Group
 from .metrics import Metrics
 from .reader import Reader, Span
 from .repartitioning import Repartitioning
+from .table_warnings import TableWarnings, table_topics
 from .tails import Tails
 from .tasks import OwnedTask
 from .writer import Writer
@@ -95,6 +98,7 @@ class Runtime:
         self._busy = False
         self._aborts = 0  # since the last commit
         self._notices = Notices()
+        self._clock_steps = ClockSteps(wall_ms(), clock.now())
         self._metrics = Metrics(processor.name)
         self._keys: KeyCheck | None = None
         self._tails: Tails | None = None
@@ -139,6 +143,8 @@ class Runtime:
         await cluster.start()
         self._topics = await layout.prepare(cluster, processor)
         self._partitions = len(self._topics[processor.first_input].partitions)
+        retentions = {topic: await fetch_retention(cluster, topic) for topic in table_topics(processor)}
+        self._tables = TableWarnings(processor, retentions)
         self._offsets = GroupOffsets(cluster)
         self._schemas = Readers(cluster)
         closing.callback(self._schemas.close)
@@ -224,6 +230,8 @@ class Runtime:
             ]
             spans = self._wait(self._reader.spans(every))
             self._everywhere = self._copy("everywhere", names and [*names, LOCAL], spans, follow=True)
+            for tp, place in self._everywhere.places.items():  # a file that may lack tombstones was just emptied
+                self._tables.watch(tp, spans[tp], place.offset, wall_ms() if tp in self._everywhere.continued else None)
             self._everywhere_schemas = Schemas(self._everywhere.store, LOCAL, self._unframe)
             checks.check_now(processor.everywhere, self._everywhere_schemas)
             self._everywhere_schemas.save()
@@ -268,7 +276,9 @@ class Runtime:
             # If another task refuses this version, the earlier one must still fit all rows.
             if len(checked) == len(waiting) or not task.has_new_schemas:
                 self._on_loop(self._reader.drop, task.copy.spans)
+                complete_ms = {tp: task.complete_ms(tp.topic) for tp in task.inputs}
                 for tp, offset in task.start(self._partitions, self._everywhere_schemas, self._reads).items():
+                    self._tables.watch(tp, task.inputs[tp], offset, complete_ms[tp])
                     stop_at = (
                         self._ends.get(tp, 0)
                         if self._settings.to_end and tp.topic != self._processor.exchange
@@ -319,6 +329,8 @@ class Runtime:
         self._pass_on_ends(news)
         self._pass_on_keys()
         for tp, fetched in news.items():
+            if tp in self._tables.watches:
+                self._tables.check_fetch(tp, fetched)
             if tp in everywhere.spans:
                 self._copy_everywhere(everywhere, tp, fetched)
             elif (task := self._tasks[tp.partition]).machine is not None:
@@ -357,6 +369,7 @@ class Runtime:
         schemas, read = self._everywhere_schemas, self._reads[tp.topic]
         rows = self._with_schemas(partial(looked_up_rows, table, schemas, read, tp, fetched.records))
         copy.take(tp, rows, fetched)
+        self._tables.watches[tp].note_processed(fetched.offset)
 
     def _with_schemas(self, work: Callable[[], T]) -> T:
         while True:
@@ -370,7 +383,9 @@ class Runtime:
         machines, now = self._machines(), clock.now
 
         def work(machine: Machine) -> bool:
-            return machine.work(wall_ms(), COMMIT_BYTES - sum(task.size for task in machines), lambda: now() >= until)
+            at_ms = wall_ms()
+            machine.doubts_clock = self._clock_steps.is_in_doubt(at_ms, now())
+            return machine.work(at_ms, COMMIT_BYTES - sum(task.size for task in machines), lambda: now() >= until)
 
         began = now()
         self._busy = any(self._with_schemas(partial(work, machine)) for machine in machines)
@@ -403,6 +418,8 @@ class Runtime:
 
     def _commit(self) -> bool:
         """Commits all tasks in one transaction. Returns False if it was aborted."""
+        for task in self._tasks.values():
+            task.note_complete(self._tables.watches)
         self._committing = [
             (task, task.machine) for task in self._tasks.values() if task.machine and task.machine.uncommitted
         ]
@@ -440,6 +457,7 @@ class Runtime:
 
         async def send() -> None:
             await self._writer.prepare({output.topic for output in outputs})
+            await self._writer.warn_of_due(outputs, wall_ms())
             await self._writer.producer.begin_transaction()
             await self._writer.send(outputs)
 

@@ -16,6 +16,7 @@ from ..state.stored_schemas import Schemas, Unframe
 from ..task.changelogs import checkpoint_of, start_anew
 from ..task.checkpoint import Checkpoint
 from ..task.inputs import Fetched
+from ..task.table_gaps import TombstoneWatch
 from . import own_offsets
 from .copies import Copy
 from .reader import Span
@@ -60,6 +61,20 @@ class OwnedTask:
     def sampled_from(self, topic: str) -> int:
         """Of a started task: where it first began in this input, or went on after a reset."""
         return self._checkpoint.sampled_from[topic]
+
+    def complete_ms(self, topic: str) -> int | None:
+        """Of a checked task: when it last had all records of a table's input. None if it has not read any."""
+        checkpoint = self._checkpoint
+        if not checkpoint.offsets.get(topic):
+            return None
+        return checkpoint.complete_ms.get(topic, checkpoint.times.stream_ms)  # release 0.3.0 kept only the second
+
+    def note_complete(self, watches: Mapping[TopicPartition, TombstoneWatch]) -> None:
+        """Brings ``complete_ms`` up to date, for the next commit."""
+        for tp in self.inputs:
+            if self.machine is not None and (watch := watches.get(tp)) is not None:
+                watch.note_processed(self.machine.offsets[tp.topic])
+                self._checkpoint.complete_ms[tp.topic] = watch.complete_ms
 
     def lags(self, news: Mapping[TopicPartition, Fetched]) -> dict[TopicPartition, int]:
         """By input, the offsets that are not processed. During the restore: as they were at the claim."""

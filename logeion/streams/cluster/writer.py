@@ -12,12 +12,14 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.deliveries import Delivery
 from logeion.client.producer.record_bytes import size_bound
+from logeion.client.producer.retention import CHECKED_AGE_MS, DueRecords
 from logeion.client.registry.registered import Registered
 from logeion.client.topics import Topic
 from logeion.wire.errors import UnknownTopicOrPartitionError
 
 from ..draft import EVERY_PARTITION, Output
 from ..errors import StreamsError
+from .copies import log
 from .layout import existing
 from .reader import FETCH_BYTES
 
@@ -37,6 +39,7 @@ class Writer:
         self._cluster = cluster
         self._registered = Registered(cluster, cluster.deadline_s)
         self._partitions: dict[str, int] = {}
+        self._due_records = DueRecords(cluster)
 
     async def prepare(self, topics: Iterable[str | Topic[object, object]]) -> None:
         """Finds these topics and registers their schemas. That may take longer than a transaction may."""
@@ -47,6 +50,18 @@ class Writer:
             if topic not in self._partitions:
                 await existing(self._cluster, topic, auto_create=True)
                 self._partitions[topic] = await self.producer.prepare(topic)
+
+    async def warn_of_due(self, outputs: Sequence[Output], wall_ms: int) -> None:
+        """Warns once for each topic of outputs that its retention may delete at once."""
+        oldest: dict[str | Topic[object, object], int] = {}
+        young_ms = wall_ms - CHECKED_AGE_MS
+        for output in outputs:
+            if 0 <= output.timestamp_ms < oldest.get(output.topic, young_ms):
+                oldest[output.topic] = output.timestamp_ms
+        for topic, time_ms in oldest.items():
+            name = topic if isinstance(topic, str) else topic.name
+            if warning := await self._due_records.check_age(name, wall_ms - time_ms):
+                log.warning("%s", warning)
 
     async def send(self, outputs: Sequence[Output]) -> dict[TopicPartition, Delivery]:
         """Adds records of prepared topics to the transaction. Returns the last of each partition that they name."""

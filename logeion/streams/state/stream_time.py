@@ -7,6 +7,7 @@ from typing import Annotated
 
 import msgspec
 
+from .emitted import Emitted
 from .rows import NEVER
 
 # The header of a record without key and value, whose content is a Mark.
@@ -43,13 +44,22 @@ class Times(msgspec.Struct):
     highest_ms: int = -1
     upstream: dict[str, list[int]] = {}
     run_on_ms: int = -1  # the last stream time that was reached because an input was silent
+    record_ms: int | None = None  # the highest time that a record has given
+    emitted: dict[str, Emitted] = {}  # by the name of a window
 
 
 class StreamTime:
-    """The highest event time, but no later than the wall clock or the slowest upstream task. It never goes back."""
+    """The highest event time, but no later than the wall clock or the slowest upstream task.
+
+    It goes back only if it is far ahead of both the clock and a record: docs/design/streams.md#wrong-clocks.
+    """
 
     def __init__(self, times: Times, idle_s: float | None, inputs: Container[str]) -> None:
         self.now_ms: int = times.stream_ms
+        self.emitted: dict[str, Emitted] = times.emitted
+        self.set_back_ms: int = 0  # by how much, since the last commit
+        self._record_ms = times.highest_ms if times.record_ms is None else times.record_ms
+        self._ttl_floor = (-1, -1)  # the records' time before it was set back, and until when that counts
         self._highest_ms = times.highest_ms
         self._run_on_ms = times.run_on_ms
         self._upstream = {
@@ -66,7 +76,24 @@ class StreamTime:
     @property
     def times(self) -> Times:
         """The state to be kept."""
-        return Times(self.now_ms, self._highest_ms, self._others | self._upstream, self._run_on_ms)
+        upstream = self._others | self._upstream
+        return Times(self.now_ms, self._highest_ms, upstream, self._run_on_ms, self._record_ms, self.emitted)
+
+    def add_window(self, name: str) -> None:
+        """Makes the entry in ``emitted``. Release 0.3.0 kept none, and may have emitted any window up to now."""
+        self.emitted.setdefault(name, Emitted([(0, self.now_ms)] if self.now_ms >= 0 else []))
+
+    @property
+    def ttl_start_ms(self) -> int:
+        """From when a ``ttl`` counts. The clock that has set the time back may be the wrong one, and soon return."""
+        floor_ms, until_ms = self._ttl_floor
+        return max(floor_ms, self.now_ms) if self.now_ms < until_ms else self.now_ms
+
+    def time_to_tell(self, wall_ms: int) -> int:
+        """The time for other processors: not one that the next record may set back."""
+        if self.now_ms <= wall_ms + DOUBT_MS:
+            return self.now_ms
+        return self._record_ms if self._record_ms <= wall_ms else -1
 
     @property
     def has_run_on(self) -> bool:
@@ -96,8 +123,22 @@ class StreamTime:
                 return
         else:
             self._ahead_since_ms = NEVER
+            if self._highest_ms > wall_ms + DOUBT_MS and event_ms >= 0:
+                self._set_back(event_ms, wall_ms)
+        if event_ms > self._record_ms and wall_ms > self._record_ms:
+            self._record_ms = event_ms if event_ms < wall_ms else wall_ms
         if event_ms > self._highest_ms:
             self._reach(event_ms, wall_ms)
+
+    def _set_back(self, event_ms: int, wall_ms: int) -> None:
+        if self._record_ms > wall_ms:
+            self._ttl_floor = self._record_ms, wall_ms + FAR_MS
+            self._record_ms = min(event_ms, wall_ms)
+        self.set_back_ms = self._highest_ms - wall_ms
+        self._highest_ms = self._record_ms
+        self.now_ms = min(self.now_ms, self._highest_ms, self._limit_ms)
+        for emitted in self.emitted.values():
+            emitted.sealed = emitted.ranges.copy()
 
     def marked(self, topic: str, mark: Mark, wall_ms: int) -> None:
         """Notes the time of a task that feeds ``topic``."""

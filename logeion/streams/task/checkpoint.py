@@ -27,3 +27,4 @@ class Checkpoint(msgspec.Struct):
     routes: list[str] = []  # the names of the repartitioned inputs
     horizons: dict[str, int] = {}  # by changelog of a history, the oldest time that it can tell
     sampled_from: dict[str, int] = {}  # by input, the offset from which the check of keys counts its records
+    complete_ms: dict[str, int] = {}  # by input of a table, when the task last had all its records

@@ -23,7 +23,7 @@ from ..errors import StreamsError
 from ..processor import Processor, Source
 from ..routes import DIRECT, Batch, Entry, Progress, Reached, Repartitioned
 from ..state.rows import OVERHEAD_BYTES
-from ..state.stream_time import AHEAD_MS, Mark, StreamTime, Times
+from ..state.stream_time import AHEAD_MS, DOUBT_MS, Mark, StreamTime, Times
 from .changelogs import start_anew
 from .checkpoint import Checkpoint
 from .inputs import Fetched, Input
@@ -187,6 +187,8 @@ class Sender:
         size += max([len(route) + len(key or b"") for _, _, route, key in targets])
         if size > ENTRY_BYTES_MAX:
             raise ValueError(f"a repartitioned record has {size} bytes, but may have at most {ENTRY_BYTES_MAX}")
+        if progress.turn_ms > wall_ms + DOUBT_MS:
+            progress.turn_ms = -1  # a wrong clock has let it pass; all further records would take their turns last
         if progress.turn_ms < (time_ms := min(targets)[0]) <= wall_ms + AHEAD_MS:
             progress.turn_ms = time_ms
         headers = [(name.encode(errors="surrogateescape"), value) for name, value in raw.headers]

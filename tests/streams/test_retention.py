@@ -1,0 +1,137 @@
+"""What processors and ``produce`` say when retention or compaction takes records that they need."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import logeion
+from logeion import Acl, Topic, streams
+from logeion.client.producer.retention import parse_retention
+from logeion.streams import DAY
+from logeion.streams.cluster import copies, table_warnings
+from logeion.streams.cluster.copies import wall_ms
+from logeion.streams.task.inputs import Fetched
+from logeion.streams.task.table_gaps import TombstoneWatch
+from logeion.testing.secured import secured_broker
+from logeion.wire.records import Record as RawRecord
+from tests.cli.commands import logeion as run_command
+from tests.harness.polling import until
+from tests.streams.scene import WAIT_S, Scene
+
+COMPACT = {"cleanup.policy": "compact"}
+
+
+class Lookups:
+    """A processor that looks each question's key up in a table of ``rows``."""
+
+    def __init__(self, scene: Scene, configs: dict[str, str], *, everywhere: bool) -> None:
+        self.rows, self.questions = (Topic(f"{scene.name}-{name}", key=str, value=str) for name in ("rows", "in"))
+        self.answers: list[str | None] = []
+        self.processor = streams.Processor(scene.name)
+        self.processor.on(self.questions)(lambda record, task: self.answers.append(table.get(record.key)))
+        table = self.processor.table_of(self.rows, everywhere=everywhere)
+        scene.admin.create_topic(self.rows.name, partitions=1, configs=configs)
+        scene.create(self.questions)
+        scene.send(self.rows, "a", "kept")
+        self._scene = scene
+
+    def ask(self, host: str = "a") -> str | None:
+        self._scene.send(self.questions, "a")
+        self._scene.run(self.processor, host)
+        return self.answers.pop()
+
+
+@pytest.mark.parametrize(
+    ("policy", "records", "away_ms", "warns"),
+    [
+        ("compact", 1, 3 * DAY, True),
+        ("compact", 2, 3 * DAY, False),
+        ("compact", 1, DAY, False),
+        ("delete", 1, 3 * DAY, False),
+        (None, 1, DAY, True),
+    ],
+)
+def test_only_a_gap_after_a_long_pause_may_hide_a_tombstone(
+    policy: str | None, records: int, away_ms: int, warns: bool
+) -> None:
+    retention = parse_retention({"cleanup.policy": policy, "delete.retention.ms": str(2 * DAY)}) if policy else None
+    assert TombstoneWatch(5, 0).check_fetch(Fetched([RawRecord()] * records, 7, 0, True), retention, away_ms) == warns
+
+
+@pytest.mark.parametrize("connected", [True, False])
+def test_a_quiet_table_is_complete_while_its_broker_answers(connected: bool) -> None:
+    watch = TombstoneWatch(5, 0)
+    watch.check_fetch(Fetched([], 5, 0, connected), None, 9 * DAY)
+    watch.note_processed(5)
+    assert watch.check_fetch(Fetched([], 6, 0, True), None, 9 * DAY) != connected
+
+
+@pytest.mark.second_tier
+def test_an_everywhere_table_under_retention_warns_and_keeps_its_file(
+    scene: Scene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lookups = Lookups(scene, {}, everywhere=True)
+    assert lookups.ask() == "kept" and caplog.text.count("cleanup.policy=compact") == 1
+    scene.send(lookups.rows, "bc")
+    scene.admin.delete_records(lookups.rows.name, 0, 1)
+    monkeypatch.setattr(copies, "wall_ms", lambda: wall_ms() + 9 * DAY)
+    assert lookups.ask() == "kept" and "may lack rows" not in caplog.text
+    assert lookups.ask("new-host") is None and "may lack rows" in caplog.text
+
+
+@pytest.mark.second_tier
+def test_a_table_that_has_missed_a_tombstone_says_so_on_any_host(
+    scene: Scene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lookups = Lookups(scene, COMPACT | {"segment.ms": "1", "min.cleanable.dirty.ratio": "0"}, everywhere=False)
+    assert lookups.ask() == "kept"
+    scene.send(lookups.rows, "b")
+    monkeypatch.setattr(table_warnings, "wall_ms", lambda: wall_ms() + 9 * DAY)
+    assert lookups.ask() == "kept" and "the table of" not in caplog.text
+    scene.admin.alter_topic(lookups.rows.name, set_values={"delete.retention.ms": "1"})
+    scene.send(lookups.rows, "a", None)
+
+    def is_dropped() -> bool:
+        scene.send(lookups.rows, "b")
+        return {record.key for record in scene.read(Topic(lookups.rows.name))} == {b"b"}
+
+    until(is_dropped, WAIT_S, pause_s=0.2)
+    assert lookups.ask("new-host") == "kept" and caplog.text.count("may keep deleted keys") == 1
+
+
+@pytest.mark.second_tier
+def test_writers_warn_once_of_records_that_are_due(scene: Scene, caplog: pytest.LogCaptureFixture) -> None:
+    harmless = [COMPACT, {"retention.ms": "-1"}, {"retention.ms": str(9 * DAY)}]
+    sinks: list[Topic[Any, Any]] = []
+    for configs in ({}, *harmless, {"message.timestamp.type": "LogAppendTime"}):
+        sinks.append(Topic(f"{scene.name}-{len(sinks)}"))
+        scene.admin.create_topic(sinks[-1].name, partitions=1, configs=configs)
+    counter, old_ms = scene.counter(), wall_ms() - 8 * DAY
+    counter.processor.on(counter.source)(lambda record, task: [task.send(sink, b"", b"key") for sink in sinks])
+    scene.start(counter.processor)
+    for count in (1, 2):
+        scene.send(counter.source, "a", timestamp_ms=old_ms)
+        scene.read(counter.sink, count)
+    assert [sinks[0].name in text for text in caplog.messages if "retention" in text] == [True]
+    lines = "".join(json.dumps({"value": "", "timestamp": at_ms}) + "\n" for at_ms in (wall_ms(), old_ms, old_ms))
+    done = run_command(scene.bootstrap, "produce", sinks[0].name, "--input", "json", given=lines)
+    assert (done.returncode, done.stderr.count("than its retention")) == (0, 1)
+
+
+@pytest.mark.second_tier
+def test_the_checks_need_no_permission(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with secured_broker() as broker, logeion.connect(**broker.admin) as client, Scene("", client, tmp_path) as scene:
+        lookups, user, sink = Lookups(scene, {}, everywhere=True), broker.user("ada"), Topic(f"{scene.name}-out")
+        lookups.processor.on(lookups.questions)(lambda record, task: task.send(sink, b""))
+        needed = [("create", "topic"), ("read", "topic"), ("write", "topic"), ("read", "group")]
+        client.admin.create_acls(
+            [Acl("ada", *right, scene.name, prefixed=True) for right in (*needed, ("write", "transactional_id"))]
+        )
+        client.admin.create_topic(sink.name)
+        scene.send(lookups.questions, "a", timestamp_ms=1)
+        streams.run(lookups.processor, until="end", state_dir=tmp_path, **user)
+    assert lookups.answers == ["kept"] and "retention" not in caplog.text

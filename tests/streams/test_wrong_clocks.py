@@ -1,0 +1,127 @@
+"""Windows, tables and marks under a wall clock that is ahead or behind for a while."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from logeion import Topic
+from logeion.streams import DAY, HOUR, MINUTE, SECOND, Driver, Hopping, Processor, Session, Tumbling
+from logeion.streams.state.clock_steps import SETTLE_S, ClockSteps
+from logeion.streams.state.emitted import RANGES_MAX, Emitted
+from logeion.streams.state.stream_time import StreamTime, Times
+from logeion.streams.task.inputs import Fetched
+from logeion.wire.records import Record as RawRecord
+from tests.streams.test_machine import machine_of, work
+
+IN, OUT = (Topic(name, key=str, value=int) for name in ("in", "out"))
+YEAR = 365 * DAY
+KINDS = [Tumbling(MINUTE), Hopping(2 * MINUTE, MINUTE), Session(MINUTE), Tumbling(DAY, zone="Europe/Berlin")]
+
+
+def make_processor(kind: Any, *, repartition: bool = False) -> Processor:
+    processor = Processor("p")
+    merge = {"merge": int.__add__} if isinstance(kind, Session) else {}
+    processor.window("w", processor.repartition(IN) if repartition else IN, kind, start=0, to=OUT, **merge)(int.__add__)
+    return processor
+
+
+@pytest.mark.parametrize("kind", KINDS, ids=repr)
+@pytest.mark.parametrize("step_ms", [YEAR, -YEAR])
+@pytest.mark.parametrize("records_meanwhile", [0, 10])
+@pytest.mark.parametrize("restart", [False, True])
+def test_windows_go_on_after_a_wrong_clock(kind: Any, step_ms: int, records_meanwhile: int, restart: bool) -> None:
+    driver = Driver(make_processor(kind, repartition=restart))
+    for _ in range(2 * RANGES_MAX):
+        driver.advance(3 * DAY)
+        driver.send(IN, 1, "before")
+    driver.advance(step_ms)
+    for _ in range(records_meanwhile):
+        driver.send(IN, 1, "meanwhile")
+        driver.advance(5 * MINUTE)
+    driver.advance(DAY - step_ms)
+    if restart:
+        driver.crash()
+    for _ in range(3):
+        driver.send(IN, 1, "after")
+    driver.advance(2 * DAY)
+    totals = [record.value for record in driver.output(OUT) if record.key == "after"]
+    assert totals == [3] * (2 if isinstance(kind, Hopping) else 1)
+
+
+@settings(max_examples=60)
+@given(
+    st.sampled_from(KINDS),
+    st.lists(st.tuples(st.integers(-6, 6), st.sampled_from([MINUTE, DAY]), st.booleans()), min_size=15, max_size=30),
+)
+def test_no_window_is_emitted_twice_however_the_clock_jumps(kind: Any, steps: list[tuple[int, int, bool]]) -> None:
+    driver = Driver(make_processor(kind))
+    first_ms = driver.now_ms
+    for number, unit_ms, crashes in steps:
+        driver.advance(first_ms + 3 * number * unit_ms - driver.now_ms)
+        driver.send(IN, 1, "a")
+        if crashes:
+            driver.crash()
+    driver.advance(YEAR)
+    windows = [tuple(record.headers) for record in driver.output(OUT)]
+    assert len(set(windows)) == len(windows)
+    if not isinstance(kind, Hopping):
+        assert sum(record.value for record in driver.output(OUT)) + driver.counts.late == len(steps)
+
+
+def test_the_backlog_after_a_wrong_clock_counts_and_one_warning_names_the_clock(caplog: Any) -> None:
+    driver = Driver(make_processor(Tumbling(MINUTE)))
+    driver.send(IN, 1, "a")
+    driver.advance(YEAR)
+    driver.advance(HOUR - YEAR)
+    for minutes in (50, 30, 0):
+        driver.send(IN, minutes, "a", timestamp_ms=driver.now_ms - minutes * MINUTE)
+    assert [record.value for record in driver.output(OUT)] == [1, 50, 30]
+    assert ["ahead of the clock by 364 days" in text for text in caplog.messages] == [True]
+
+
+def test_a_row_that_is_written_under_a_clock_behind_gets_its_whole_ttl() -> None:
+    processor = Processor("p")
+    table = processor.table("t", key=str, value=int, ttl=DAY)
+    processor.on(IN)(lambda record, task: table.__setitem__(record.key, record.value))
+    driver = Driver(processor)
+    for key, step_ms in (("a", -YEAR), ("b", YEAR), ("c", HOUR)):
+        driver.send(IN, 1, key)
+        driver.advance(step_ms)
+    assert sorted(driver.table(table)) == ["a", "b", "c"]
+    driver.advance(DAY)
+    assert not driver.table(table)
+
+
+@pytest.mark.parametrize(("lasts_s", "closed"), [(int(SETTLE_S) - 1, 0), (int(SETTLE_S) + 1, 1)])
+def test_idle_follows_a_step_of_the_clock_only_once_it_has_lasted(lasts_s: int, closed: int) -> None:
+    machine, steps = machine_of(make_processor(Tumbling(DAY))), ClockSteps(0, 0)
+    machine.arrived("in", Fetched([RawRecord(0, 0, b"a", b"1")], 1, 0, True))
+    for second in range(100):
+        wall_ms = second * SECOND + (YEAR if 0 <= second - 30 < lasts_s else 0)
+        machine.doubts_clock = steps.is_in_doubt(wall_ms, second)
+        work(machine, wall_ms)
+    assert len(machine.outputs) == closed
+
+
+def test_other_processors_are_not_told_a_time_that_is_ahead_of_the_clock() -> None:
+    time = StreamTime(Times(YEAR, YEAR, record_ms=HOUR), None, [])
+    assert [time.time_to_tell(wall_ms) for wall_ms in (YEAR, DAY, 0)] == [YEAR, HOUR, -1]
+
+
+def test_all_windows_before_a_checkpoint_of_an_earlier_release_count_as_emitted() -> None:
+    time = StreamTime(msgspec.convert({"stream_ms": YEAR, "highest_ms": YEAR}, Times), None, [])
+    time.add_window("w")
+    time.saw(DAY, DAY)
+    assert [time.emitted["w"].is_sealed(at_ms) for at_ms in (DAY, YEAR, YEAR + 1)] == [True, True, False]
+
+
+def test_the_emitted_windows_take_bounded_room() -> None:
+    emitted = Emitted()
+    for hour in range(1000):
+        emitted.add(hour * HOUR, hour * HOUR)
+    assert len(emitted.ranges) == RANGES_MAX
