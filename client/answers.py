@@ -11,6 +11,7 @@ from typing import Any
 from logeion.wire import records as wire
 from logeion.wire.batch import CONTROL, BatchHeader, read_header, verify_crc
 from logeion.wire.errors import LogeionError
+from logeion.wire.markers import skip_markers
 from logeion.wire.records import batch_body, batch_records, next_records
 
 RECORDS_BYTES_MAX = 256 * 1024 * 1024
@@ -125,6 +126,9 @@ class Answer:
                     verify_crc(batch, header)
                     body, left = batch_body(batch, header, RECORDS_BYTES_MAX), header.count
                     piece.size -= len(body)
+                elif aborted is None and (last_marker := skip_markers(view, begin)) > begin:
+                    self._at = last_marker
+                    continue
             if deferred is not None and left and not at and header.base_offset >= self.start:
                 deferred.add(header, body)
                 piece.records -= left // DEFERRED_PER_RECORD + 1

@@ -8,9 +8,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from logeion.wire.batch import iter_headers
+from logeion.wire.batch import CONTROL, HEADER_SIZE, read_header
 from logeion.wire.errors import CorruptMessageError, LogeionError
 from logeion.wire.fields import ZERO_UUID
+from logeion.wire.markers import skip_markers
 from logeion.wire.records import RAW, Form
 
 from .answers import DEFERRED_RECORDS_MAX, DEFERRED_RECORDS_MIN, Answer, Deferred, Piece
@@ -162,12 +163,21 @@ class Position:
         self.high_watermark = high_watermark
         end, after = 0, self.next_fetch
         epochs, epoch = [], self.epochs[-1][1]
-        is_dense, surplus = True, 0
-        for at, header in iter_headers(records):
+        is_dense, surplus, size, last_marker = True, 0, len(records), -1
+        while size - (at := end) >= HEADER_SIZE:
+            header = read_header(records, at)
+            # A compacted topic keeps the markers of a whole day, with no records between them.
+            if header.attributes & CONTROL and at > last_marker and (last_marker := skip_markers(records, at)) > at:
+                last = read_header(records, last_marker)
+                if last.leader_epoch == header.leader_epoch == epoch:
+                    surplus -= (last_marker - at) // header.size * (DEFERRED_RECORDS_MIN - 1)
+                    at, header = last_marker, last
+            if (following := at + header.size) > size:
+                break
             surplus += header.count - DEFERRED_RECORDS_MIN
             if not header.count == header.last_offset_delta + 1 <= DEFERRED_RECORDS_MAX:
                 is_dense = False
-            end = at + header.size
+            end = following
             after = header.base_offset + header.last_offset_delta + 1
             if header.leader_epoch != epoch:
                 epoch = header.leader_epoch

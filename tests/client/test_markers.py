@@ -1,6 +1,7 @@
 """Markers and aborted records take offsets, but neither the consumer nor a command takes them for records."""
 
 import json
+import struct
 
 import pytest
 from hypothesis import given
@@ -9,6 +10,7 @@ from hypothesis import strategies as st
 from logeion import TopicPartition
 from logeion.client.answers import Piece
 from logeion.client.positions import Position
+from logeion.wire.markers import build_marker
 from logeion.wire.records import Record, build_batch
 from tests.client.transactions import committed, member
 from tests.harness.in_process import run
@@ -37,6 +39,22 @@ def test_a_commit_passes_markers_but_no_unfinished_record_and_never_goes_back(st
             arrive(False)
         assert last <= (last := position.progress.committable)
         assert last <= unfinished[0] if unfinished else last == (position.next_record or -1)
+
+
+@given(st.lists(st.sampled_from(["record", "marker", "marker", "marker", "election"]), max_size=30), st.integers(0, 77))
+def test_runs_of_markers_hide_no_record_and_no_change_of_the_leader(steps, cut):
+    marker = build_marker(1, 0, commit=True, coordinator_epoch=0, timestamp=0)
+    steps, data, epochs = ["marker", *steps], bytearray(), []
+    for offset, step in enumerate(steps):
+        batch = bytearray(build_batch([Record(0, 0, None, b"")]) if step == "record" else marker)
+        epochs.append(steps[: offset + 1].count("election"))
+        struct.pack_into(">qii", batch, 0, offset, len(batch) - 12, epochs[-1])
+        data += batch
+    position = Position(TopicPartition("t", 0), 0, None, 0)
+    assert position.fetched(memoryview(bytes(data) + marker[:cut]), 99) == len(data)
+    offsets = [record.offset for record in position.take(Piece())[0]]
+    assert offsets == [offset for offset, step in enumerate(steps) if step == "record"]
+    assert [position.epoch_before(offset + 1) for offset in range(position.next_record)] == epochs
 
 
 @pytest.fixture
