@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner
 
 from logeion import builds
-from logeion.builds import cache, compiler, support, tools
+from logeion.builds import cache, compiler, support, tools, translation
 from logeion.cli.main import cli
 from logeion.cli.node import doctor
 from logeion.launcher import Launcher
@@ -32,7 +32,8 @@ FILES = {
     "logeion/wire/errors.py": "class CorruptMessageError(Exception): ...\nclass OversizedError(Exception): ...\n",
     "actors/__init__.py": "",
     "actors/cold.py": "from typing import Final\nSIZE: Final = 1\n",
-    "actors/hot.py": "from .cold import SIZE\ndef size() -> int:\n    return SIZE\n",
+    # A build needs a closure or a generator: see ``patch_c_files``.
+    "actors/hot.py": "from .cold import SIZE\ndef size() -> int:\n    return SIZE\ndef sizes():\n    yield SIZE\n",
 }
 LOAD = "from logeion import builds; print(builds.load())"
 CALL = "from logeion.actors.hot import size; print(type(size).__name__, size())"
@@ -330,3 +331,10 @@ def test_a_type_error_is_found_also_in_a_removed_log(tmp_path, logs_of_nodes):
         launcher.process.wait()
         launcher.log.unlink()
     assert len(logs_of_nodes.news()) == 1
+
+
+@pytest.mark.parametrize("source", ["if (a_spare == NULL) { a_spare = self; return; }", "a_free_instance = self;"])
+def test_a_build_fails_if_mypyc_reuses_freed_objects_in_another_way(tmp_path: Path, source: str) -> None:
+    (tmp_path / "__native_a.c").write_text(source)
+    with pytest.raises(builds.BuildError, match="freed objects"):
+        translation.patch_c_files(tmp_path)

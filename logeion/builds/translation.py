@@ -59,6 +59,18 @@ def clear_before_reuse(source: str) -> str:
     return changed
 
 
+def patch_c_files(directory: Path) -> None:
+    """Apply ``clear_before_reuse``. Some compiled modules have generators, so at least one file must change."""
+    patched = False
+    for path in directory.rglob("__native*.c"):
+        source = path.read_text(encoding="utf-8")
+        if (changed := clear_before_reuse(source)) != source:
+            path.write_text(changed, encoding="utf-8")
+            patched = True
+    if not patched:
+        raise builds.BuildError("mypyc's reuse of freed objects was not found: adapt clear_before_reuse to this mypy")
+
+
 def main() -> None:
     gc.disable()  # this process frees little before its end
     from mypyc.build import mypycify
@@ -71,8 +83,7 @@ def main() -> None:
     files = [module.replace(".", "/") + ".py" for module in modules]
     group = builds.LIBRARY.removesuffix("__mypyc")
     extensions = mypycify(["--config-file=mypy.ini", *files], multi_file=True, group_name=group, target_dir="c")
-    for path in Path("c").rglob("__native*.c"):
-        path.write_text(clear_before_reuse(path.read_text(encoding="utf-8")), encoding="utf-8")
+    patch_c_files(Path("c"))
     sources = {extension.name: extension.sources for extension in extensions}
     includes = [*extensions[0].include_dirs, f"c/logeion/{builds.FOLDER}"]
     Path("extensions.json").write_text(json.dumps({"sources": sources, "includes": includes}))
