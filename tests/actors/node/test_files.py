@@ -127,6 +127,14 @@ def test_a_clean_stop_is_told_once_and_only_of_this_directory(tmp_path: Path) ->
     assert not clean_shutdown.take(tmp_path, "d1"), "that was another's"
 
 
+def test_a_power_cut_after_a_start_does_not_bring_the_mark_of_a_clean_stop_back() -> None:
+    disk, data_dir = MemoryDisk(), Path("/data")
+    clean_shutdown.leave(data_dir, "d1", disk)
+    for clean in (True, False):
+        disk.crash_host("lost", "lost")
+        assert clean_shutdown.take(data_dir, "d1", disk) == clean
+
+
 class Counting(Files):
     """What is synced, by its path."""
 

@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -27,8 +28,10 @@ from logeion.log.disk.files import Files
 from logeion.wire.errors import KafkaStorageError
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
+from tests.actors.storage.test_journal import JOINED, joined
 from tests.harness import type_errors
 from tests.harness.worker_parts import shared_of
+from tests.log.sync_world import SyncWorld
 
 
 class Trimming(House):
@@ -129,6 +132,26 @@ async def test_a_job_and_an_operators_pause_do_not_end_each_other(house: Trimmin
     assert calls == []
     loop.resume()
     assert calls == ["held"] and (await house.trim).low_watermark == 1
+
+
+@pytest.mark.parametrize("journal", [False, True])
+@pytest.mark.parametrize("sync", ["waits", "runs"])
+def test_the_workers_syncs_leave_a_log_alone_while_a_job_has_it(sync: str, journal: bool) -> None:
+    world = SyncWorld()
+    system, (replica,) = world.system, joined(world, 1, allowed=journal)
+    system.waits_for_disk, system.pacer, system.suspend, system.resume = False, Mock(), Mock(), Mock()
+    replica.produce()
+    if sync == "runs":
+        system.loop.run()
+    disk_jobs.DiskJobs(replica.log, system, replica.syncer).add("compaction", Mock(), Mock(), keeps_journal=True)
+    _, begin_job = system.pacer.disk.wait.call_args.args
+    begin_job()
+    world.go_on()
+    assert replica.log.synced_end == replica.ends[-1] == JOINED
+    _, on_job_ended = system.pacer.disk.start.call_args.args
+    on_job_ended(Mock())
+    world.go_on()
+    assert replica.log.synced_end == replica.ends[-1] == JOINED + 1
 
 
 def test_a_sync_in_a_watched_thread_writes_a_line_that_fails_a_test(

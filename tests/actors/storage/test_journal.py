@@ -31,8 +31,14 @@ JOINED = JOIN_AFTER + 1
 
 
 @pytest.fixture
-def world() -> SyncWorld:
-    return SyncWorld()
+def world(request) -> SyncWorld:
+    world = SyncWorld()
+    world.system.waits_for_disk = getattr(request, "param", "inline") == "inline"
+    return world
+
+
+# The loop syncs the journal on a quick disk, and a thread on a slow one.
+inline_and_in_thread = pytest.mark.parametrize("world", ["inline", "thread"], indirect=True)
 
 
 def produce(world, served, value=b"v", times=1):
@@ -76,6 +82,7 @@ def flip(disk, value):
     inode.data[inode.data.index(value)] ^= 1
 
 
+@inline_and_in_thread
 def test_a_turn_of_many_logs_is_one_write_and_one_sync(world):
     served = joined(world, 20)
     for replica in served:
@@ -103,6 +110,7 @@ def test_there_is_no_journal_before_its_feature_level_and_none_after_a_downgrade
     assert [replica.log.durability.stored_end for replica in served] == [2 * JOINED + 1] * 2
 
 
+@inline_and_in_thread
 def test_a_large_append_is_written_once_and_the_next_small_one_waits_for_it(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"L" * ENTRY_BYTES)
@@ -125,6 +133,7 @@ def test_a_log_of_large_appends_does_not_join(world):
     assert links(world.disk) == []
 
 
+@inline_and_in_thread
 def test_a_full_journal_goes_once_all_its_logs_are_synced_also_idle_ones(world):
     busy, idle, never = joined(world, 3)
     produce(world, [idle])
@@ -170,6 +179,7 @@ def test_the_journal_takes_a_small_share_of_a_small_disk(world, megabytes):
     assert served[0].ends[-1] == JOINED + 100
 
 
+@inline_and_in_thread
 def test_a_failed_sync_of_the_journal_fences_the_logs_of_that_turn_and_loses_nothing(world):
     served = joined(world, 3)
     produce(world, served, b"acknowledged")
@@ -186,6 +196,28 @@ def test_a_failed_sync_of_the_journal_fences_the_logs_of_that_turn_and_loses_not
     assert list(records_of(reopen(disk, served[0], accept_cut=True)).values())[JOINED:] == [b"acknowledged"]
 
 
+@pytest.mark.parametrize("meanwhile", ["it hangs", "an actor ends", "a disk job runs"])
+def test_a_sync_of_the_journal_that_fails_late_acknowledges_nothing(world, meanwhile):
+    served = joined(world, 2)
+    world.system.waits_for_disk = False
+    world.disk.fail("sync", ".journal", errno.EIO)
+    for replica in served:
+        replica.produce()
+    world.system.loop.run()
+    if meanwhile == "it hangs":
+        world.system.loop.pass_time(LATE_S)
+    elif meanwhile == "an actor ends":
+        served[0].syncer.close()
+    else:
+        served[0].syncer.suspend()
+        world.go_on()
+        served[0].syncer.resume()
+    world.go_on()
+    assert [(replica.ends[-1], replica.log.synced_end) for replica in served] == [(JOINED, JOINED)] * 2
+    assert all(replica.log.failed for replica in served)
+
+
+@inline_and_in_thread
 def test_records_that_a_failed_sync_of_the_segment_has_lost_come_back_from_the_journal(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"acknowledged")
@@ -196,6 +228,7 @@ def test_records_that_a_failed_sync_of_the_segment_has_lost_come_back_from_the_j
     assert list(records_of(reopen(world.disk, replica, accept_cut=True)).values())[JOINED:] == [b"acknowledged"]
 
 
+@inline_and_in_thread
 def test_a_worker_that_died_of_a_failed_sync_has_its_entries_applied_without_a_reboot(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"acknowledged")
@@ -209,6 +242,7 @@ def test_a_worker_that_died_of_a_failed_sync_has_its_entries_applied_without_a_r
     assert links(world.disk) == [] and b"acknowledged" in segment.synced
 
 
+@inline_and_in_thread
 def test_a_journal_that_cannot_be_written_fences_no_log_and_is_tried_again_later(world):
     served = joined(world, 2)
     world.disk.fail("write", ".journal", errno.ENOSPC)
@@ -220,6 +254,7 @@ def test_a_journal_that_cannot_be_written_fences_no_log_and_is_tried_again_later
     assert len(links(world.disk)) == 2
 
 
+@inline_and_in_thread
 def test_a_log_on_another_file_system_syncs_its_segment(world):
     world.disk.fail("link", "", errno.EXDEV, times=99)
     served = joined(world, 2)
@@ -271,6 +306,7 @@ def test_a_cut_while_the_journal_is_synced_does_not_count_for_new_records(world)
     assert reopen(after_power_cut(world), replica).end_offset == JOINED
 
 
+@inline_and_in_thread
 @pytest.mark.parametrize("cut", [Log.truncate, Log.reset], ids=["truncate", "reset"])
 def test_a_link_that_a_power_cut_would_bring_back_is_gone_for_good_before_a_cut(world, cut):
     (replica,) = joined(world, 1)
@@ -284,6 +320,7 @@ def test_a_link_that_a_power_cut_would_bring_back_is_gone_for_good_before_a_cut(
     assert reopen(after_power_cut(world), replica).end_offset == end
 
 
+@inline_and_in_thread
 def test_a_segment_that_retention_has_removed_does_not_come_back(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"deleted")
@@ -296,6 +333,7 @@ def test_a_segment_that_retention_has_removed_does_not_come_back(world):
     assert f"{replica.directory}/{names.stem(0)}.log" not in disk.names
 
 
+@inline_and_in_thread
 def test_a_link_that_cannot_be_removed_keeps_compaction_off_its_segment(world):
     (replica,) = joined(world, 1)
     replica.log.configure(LogConfig(compact=True, delete=False, min_cleanable_dirty_ratio=0.0))
@@ -351,6 +389,7 @@ def damaged(world):
     return disk, served
 
 
+@inline_and_in_thread
 def test_a_damaged_entry_is_damage_of_its_replica_and_of_no_other(world):
     disk, (first, second) = damaged(world)
     assert reopen(disk, second, replicated=True).end_offset == JOINED + 3
@@ -359,6 +398,7 @@ def test_a_damaged_entry_is_damage_of_its_replica_and_of_no_other(world):
             reopen(disk, first, replicated=True)
 
 
+@inline_and_in_thread
 @pytest.mark.parametrize("replicated", [False, True])
 def test_a_damaged_entry_is_found_if_the_segment_has_its_size_but_not_its_bytes(world, replicated):
     (replica,) = joined(world, 1)
@@ -371,6 +411,7 @@ def test_a_damaged_entry_is_found_if_the_segment_has_its_size_but_not_its_bytes(
             reopen(world.disk, replica, replicated=replicated)
 
 
+@inline_and_in_thread
 def test_entries_do_not_hide_that_a_segment_was_cut_short_without_a_reboot(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], bytes(5_000), times=3)
@@ -381,6 +422,7 @@ def test_entries_do_not_hide_that_a_segment_was_cut_short_without_a_reboot(world
             reopen(world.disk, replica, replicated=True)
 
 
+@inline_and_in_thread
 def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
     disk, (first, _) = damaged(world)
     store = Store(disk, first.directory)
@@ -390,6 +432,7 @@ def test_a_repair_sees_the_entries_and_knows_how_far_the_log_went(world):
     assert len(links(disk)) == 1
 
 
+@inline_and_in_thread
 def test_the_only_replica_gives_up_a_damaged_entry_only_when_an_operator_says_so(world):
     disk, (first, _) = damaged(world)
     for _ in range(2):
@@ -400,6 +443,7 @@ def test_the_only_replica_gives_up_a_damaged_entry_only_when_an_operator_says_so
     assert records_of(log)[JOINED] == b"before" and log.end_offset == JOINED + 3
 
 
+@inline_and_in_thread
 def test_a_block_of_the_journal_that_cannot_be_read_is_a_damaged_entry(world, monkeypatch):
     first, second = joined(world, 2)
     produce(world, [first], b"x" * 3 * redo.BLOCK_BYTES, times=2)
@@ -418,6 +462,7 @@ def test_a_block_of_the_journal_that_cannot_be_read_is_a_damaged_entry(world, mo
         reopen(disk, first)
 
 
+@inline_and_in_thread
 def test_a_cut_while_a_sync_of_the_segment_fails_keeps_what_the_journal_has(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"acknowledged")
@@ -430,6 +475,7 @@ def test_a_cut_while_a_sync_of_the_segment_fails_keeps_what_the_journal_has(worl
     assert records_of(reopen(after_power_cut(world), replica))[JOINED] == b"acknowledged"
 
 
+@inline_and_in_thread
 def test_accept_cut_keeps_what_the_journal_has_if_the_first_sync_after_a_move_fails(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], times=5)
@@ -441,6 +487,7 @@ def test_accept_cut_keeps_what_the_journal_has_if_the_first_sync_after_a_move_fa
     assert reopen(world.disk, replica, accept_cut=True).end_offset == JOINED + 5
 
 
+@inline_and_in_thread
 def test_accept_cut_keeps_the_journal_aside_if_a_damaged_entry_costs_the_records_behind_it(world):
     (replica,) = joined(world, 1)
     for value in (b"damaged", b"behind"):
@@ -454,6 +501,7 @@ def test_accept_cut_keeps_the_journal_aside_if_a_damaged_entry_costs_the_records
     assert kept.startswith(replica.directory + names.CUT) and b"behind" in world.disk.names[kept].data
 
 
+@inline_and_in_thread
 def test_accept_cut_keeps_all_that_the_device_has_if_a_power_cut_has_torn_the_marker(world):
     (replica,) = joined(world, 1)
     produce(world, [replica])
@@ -486,6 +534,7 @@ def test_a_release_without_the_journal_takes_a_link_for_a_foreign_segment_and_re
     assert names.looks_like_segment(names.Link(0, bytes(8), 0).name)
 
 
+@inline_and_in_thread
 def test_a_damaged_entry_does_no_harm_if_the_segment_has_its_bytes(world):
     (replica,) = joined(world, 1)
     produce(world, [replica], b"damaged", times=3)
@@ -494,6 +543,7 @@ def test_a_damaged_entry_does_no_harm_if_the_segment_has_its_bytes(world):
     assert reopen(world.disk, replica, replicated=True).end_offset == JOINED + 3
 
 
+@inline_and_in_thread
 def test_dump_and_verify_show_the_log_with_its_entries_and_change_nothing(world):
     disk, (first, second) = damaged(world)
     before = disk.image()
