@@ -25,14 +25,16 @@ def found_by(known: BrokerRegistered | None, request: RegisterNode) -> Found:
     """How much of the known incarnation's logs the registering incarnation still has.
 
     When only a process dies, the host keeps its writes. When a host goes down without a clean end, writes that were not
-    synced are lost. A different ``boot_id`` shows that the host went down; an empty one shows nothing.
+    synced are lost. A different ``boot_id`` shows that the host went down, and a different ``mount_id`` that its
+    volume did. An empty id shows nothing.
     """
     if known is None:
         return "whole"
     if request.directory_id != known.directory_id:
         return "empty"
     rebooted = "" not in (known.boot_id, request.boot_id) and request.boot_id != known.boot_id
-    return "unsynced" if rebooted and not request.clean else "whole"
+    remounted = "" not in (known.mount_id, request.mount_id) and request.mount_id != known.mount_id
+    return "unsynced" if (rebooted or remounted) and not request.clean else "whole"
 
 
 def left(image: MetadataImage, nodes: Collection[int], found: Found | None = None) -> list[PartitionChanged]:

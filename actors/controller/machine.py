@@ -287,6 +287,7 @@ class ControllerMachine:
             cluster_host=request.cluster_host,
             cluster_port=request.cluster_port,
             boot_id=request.boot_id,
+            mount_id=request.mount_id,
             features=request.features,
             listener=request.listener,
             more_listeners=request.more_listeners,

@@ -253,6 +253,8 @@ class VoterStorage:
                 case _:
                     assert_never(write)
         self.log.sync()
+        # This log keeps no current high watermark. So only the synced end tells damage from an unfinished write.
+        self.log.durability.raise_saved_end()
 
     def store_snapshot(self, snapshot: Snapshot) -> None:
         """Write the snapshot's file durably, if it is not there yet. Raises ``StorageError``; the log is as before."""

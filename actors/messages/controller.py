@@ -53,6 +53,7 @@ class RegisterNode(Message, frozen=True, kw_only=True):
     cluster_host: str = ""
     cluster_port: int = 0
     boot_id: str = ""
+    mount_id: str = ""
     features: dict[str, list[int]] = {}
     listener: str = "PLAINTEXT"
     more_listeners: dict[str, tuple[str, int]] = {}

@@ -51,8 +51,8 @@ class BrokerRegistered(MetadataEntry, frozen=True, kw_only=True):
     """A node's registration; its broker epoch is this record's offset (KIP-631). It begins fenced.
 
     ``cluster_host`` and ``cluster_port`` are where the node accepts other hosts' lanes (port 0: nowhere). ``boot_id``
-    tells a crash of the host from a crash of its processes. ``features`` maps a feature to the [min, max] levels that
-    the node's release supports.
+    tells a crash of the host from a crash of its processes, and ``mount_id`` a lost volume. ``features`` maps a
+    feature to the [min, max] levels that the node's release supports.
     """
 
     node: int
@@ -66,6 +66,7 @@ class BrokerRegistered(MetadataEntry, frozen=True, kw_only=True):
     cluster_host: str = ""
     cluster_port: int = 0
     boot_id: str = ""
+    mount_id: str = ""
     features: dict[str, list[int]] = {}
     # The name of the listener at ``host`` and ``port``, and the addresses of the other listeners by their names.
     listener: str = "PLAINTEXT"

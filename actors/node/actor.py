@@ -102,7 +102,7 @@ class NodeShell(Shell):
         # Events that have come while another one is dealt with.
         self._events: deque[events.AnyEvent] = deque()
         self._stepping = self._concluding = self._stopped = False
-        self._boot_id = files.boot_id()
+        self._boot_id, self._mount_id = files.boot_id(), files.mount_id(str(self.data_dir))
         # The same for as long as this Supervisor lives: a Node that restarts is not a broker that restarts.
         self._incarnation = f"{self.identity.directory_id}:{self._boot_id}:{self.system.tree()}"
         self._clean = clean_shutdown.take(self.data_dir, self.identity.directory_id, files)
@@ -372,6 +372,7 @@ class NodeShell(Shell):
             cluster_host=cluster_host,
             cluster_port=cluster_port,
             boot_id=self._boot_id,
+            mount_id=self._mount_id,
             features=OFFERED_WITH_STORE if self.config.tiering.on else OFFERED,
             listener=self.config.listeners.label,
             more_listeners={

@@ -48,6 +48,7 @@ __all__ = [
     "load",
     "mark_port",
     "memory",
+    "mount_id",
     "new_flag",
     "notice_lost_peer",
     "parent_start",

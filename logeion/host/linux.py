@@ -520,6 +520,21 @@ def boot_id() -> str:
         return source.read().strip()
 
 
+def mount_id(path: str) -> str:
+    """An id that changes, within a boot, whenever this path's file system is mounted anew; empty if unknown.
+
+    ext4 and XFS have a directory in sysfs for as long as they are mounted, and sysfs numbers its inodes in sequence.
+    The kernel's own mount ids would also change with each start of a container, which loses no page.
+    """
+    with contextlib.suppress(OSError):
+        number = os.stat(path).st_dev
+        device = os.path.basename(os.readlink(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}"))
+        for kind in ("ext4", "xfs"):
+            with contextlib.suppress(FileNotFoundError):
+                return str(os.stat(f"/sys/fs/{kind}/{device}").st_ino)
+    return ""
+
+
 def ignores_case(directory: Path) -> bool:
     """Whether the disk takes two names in this directory for one if they differ only in case.
 

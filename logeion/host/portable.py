@@ -510,6 +510,11 @@ def _boot_id() -> str:
     return str(uuid.uuid4())
 
 
+def mount_id(path: str) -> str:
+    """No portable call tells two mounts of a volume apart."""
+    return ""
+
+
 def ignores_case(directory: Path) -> bool:
     """Looks for the directory itself by a name in other letters."""
     for folder in (directory, *directory.parents):

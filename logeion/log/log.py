@@ -17,12 +17,12 @@ from logeion.wire.batch import COPIED_BYTES, BatchHeader, iter_headers
 from logeion.wire.errors import FencedLeaderEpochError, LogeionError, StorageError, UnknownLeaderEpochError
 
 from .config import LogConfig
-from .disk import gaps
+from .disk import cleaner_checkpoint, gaps
 from .disk.files import Data, Files
 from .disk.redo import Journals
 from .disk.segment import Segment
 from .disk.segments import Segments
-from .disk.store import Store, SyncNeededError
+from .disk.store import Store, SyncNeededError, is_full
 from .disk.sync import SyncHandle
 from .formats import checkpoints, names, producer_snapshot
 from .formats.epochs import EpochCache
@@ -168,6 +168,8 @@ class Log:
             self.state.write_epochs()
         with self._cutting():
             self._truncation.finish_reset(opened.found.log_start, self._now_ms)
+        # A repair, recovery or an interrupted truncation may have shortened the log.
+        cleaner_checkpoint.reset_if_above(store, self.end_offset)
         if failure is not None:
             # A marker that a power cut has torn does not say which records were acknowledged, so all of them stay.
             if failure.boot_id and failure.synced_end < self.end_offset:
@@ -182,6 +184,8 @@ class Log:
             # After a host crash all that was read came from the device. What recovery cut or rebuilt is synced now.
             self.sync()
             self.durability.write_recovery_point(self.end_offset)
+        elif opened.found.point_is_stale:
+            self._rewrite_recovery_point()
         if had_marker:
             # The marker must be gone durably before the log changes: a start must not find it beside a changed log.
             store.unlink(names.CLEAN_SHUTDOWN)
@@ -191,6 +195,15 @@ class Log:
         self.durability.cut(self.end_offset)
         self.durability.raise_saved_end()
         self.state.write()
+
+    def _rewrite_recovery_point(self) -> None:
+        try:
+            self.durability.write_recovery_point(self.durability.recovery_point)
+            self.store.sync_names()
+        except StorageError as error:
+            if self.failed is not None or not is_full(error):
+                raise
+            self.store.warn(str(error))  # the log must open, so that retention can make room
 
     # What the parts keep ---------------------------------------------------------------------------------------------
 

@@ -105,12 +105,22 @@ class Device:
 
     def __init__(self) -> None:
         self.boot = 1
+        # Whether a power cut hits only the volume, which its host then mounts again.
+        self.is_remote = False
         self.names: dict[str, Names] = {}
         self.durable: dict[str, Names] = {}
         # Each directory's changes since its last sync. A name that goes has None.
         self.pending: dict[str, list[dict[str, Inode | None]]] = {}
         self.locks: dict[str, MemoryFiles] = {}
         self.inodes = 0
+
+    @property
+    def boot_id(self) -> str:
+        return f"boot-{1 if self.is_remote else self.boot}"
+
+    @property
+    def mount_id(self) -> str:
+        return f"mount-{self.boot if self.is_remote else 1}"
 
     def make(self, path: str) -> None:
         """A directory that is there for good."""
@@ -368,4 +378,7 @@ class MemoryFiles(Files, abc.ABC):
         return fd
 
     def boot_id(self) -> str:
-        return f"boot-{self.device.boot}"
+        return self.device.boot_id
+
+    def mount_id(self, path: str) -> str:
+        return self.device.mount_id

@@ -95,6 +95,7 @@ class MemoryDisk(MemoryFiles):
         forked = MemoryDisk()
         old, new = self.device, forked.device
         forked.now_ms, new.boot, new.inodes = self.now_ms, old.boot, old.inodes
+        new.is_remote = old.is_remote
         new.names = {path: twins(names) for path, names in old.names.items()}
         new.durable = {path: twins(names) for path, names in old.durable.items()}
         new.pending = {path: [twins(change) for change in changes] for path, changes in old.pending.items()}

@@ -13,7 +13,6 @@ from logeion.actors.storage import syncer
 from logeion.log.disk import journal
 from logeion.log.log import Log
 from tests.harness.disk import Crash
-from tests.harness.tools import marked
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.sync_world import Served, SyncWorld
 from tests.log.world import NOW, append, batches_of, compact, open_log, records_of
@@ -220,13 +219,23 @@ def _stopped_at(step: int | None, run: str) -> tuple[MemoryDisk, Told]:
     return disk, told
 
 
-@pytest.mark.parametrize("run", marked(pytest.mark.second_tier, RUNS, but=["delete", "delete-journal"]))
-def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(run: str) -> None:
+@pytest.mark.parametrize(
+    ("run", "lost"),
+    [
+        ("delete", "host"),
+        ("delete-journal", "host"),
+        pytest.param("compact", "host", marks=pytest.mark.second_tier),
+        pytest.param("compact-journal", "host", marks=pytest.mark.second_tier),
+        pytest.param("delete-journal", "volume", marks=pytest.mark.second_tier),
+    ],
+)
+def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(run: str, lost: str) -> None:
     steps = _stopped_at(None, run)[0].steps
     seen: set[Hashable] = set()
     assert steps > 100
     for step in range(steps):
         disk, told = _stopped_at(step, run)
+        disk.device.is_remote = lost == "volume"
         try:
             for content, names in HOST_CRASHES:
                 crashed = disk.fork()

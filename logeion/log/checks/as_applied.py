@@ -74,6 +74,9 @@ class AsApplied(Files):
     def boot_id(self) -> str:
         return self._files.boot_id()
 
+    def mount_id(self, path: str) -> str:
+        return self._files.mount_id(path)
+
     def size(self, fd: int) -> int:
         return self._size(self._paths[fd], self._files.size(fd))
 

@@ -73,13 +73,13 @@ class Survey:
         self.swaps: list[int] = [part.base for part in parts if part[1:] == (names.LOG, names.SWAP)]
         self.snapshots: list[int] = [part.base for part in parts if part[1:] == (names.SNAPSHOT, "")]
         bases = [part.base for part in parts if part[1:] == (names.LOG, "")]
-        rebooted = point is None or point.boot_id != store.files.boot_id()
-        # Whether the log was in use when the host crashed, and has not been opened since.
-        self.crashed: bool = rebooted and names.CLEAN_SHUTDOWN not in self.sizes
+        lost_cache = store.has_lost_cache(point)
+        # Whether the log was in use when the host crashed or its volume was lost, and has not been opened since.
+        self.crashed: bool = lost_cache and names.CLEAN_SHUTDOWN not in self.sizes
         self.recovery_point: int = point.offset if point else 0
         self.indexed: checkpoints.Indexed | None = point.indexed if point else None
         self.committed: int = self.state.high_watermark if self.state else 0
-        self.certain: int = max(saved_end, self.recovery_point if rebooted else self.committed)
+        self.certain: int = max(saved_end, self.recovery_point if lost_cache else self.committed)
         deleted = store.decoded(names.LOG_START, checkpoints.decode_offset)
         stated = self.state.log_start if self.state else 0
         self.start: int = max(deleted or 0, stated)

@@ -28,11 +28,11 @@ from logeion.wire.errors import StorageError
 
 from ..batches.bodies import UNREADABLE, check_count, with_body
 from ..config import LONG_MAX
-from ..disk import gaps
+from ..disk import cleaner_checkpoint, gaps
 from ..disk.segment import Segment
 from ..disk.swap import finish_swap
-from ..formats import checkpoints, names
 from ..formats import index as indexes
+from ..formats import names
 from ..log import Log
 from ..reading.lookup import read_batch
 from ..restart.snapshots import drop_merged
@@ -72,8 +72,8 @@ def compaction(log: Log, now_ms: int, *, map_bytes: int = LONG_MAX) -> Steps[Non
         return
     generation, start, first = log.generation, log.start_offset, candidates[0].base
     end = log.segment_files.end_of(candidates[-1])
-    begin = max(_first_dirty(log), first)
-    # After a truncation the checkpoint may lie inside a batch.
+    begin = max(cleaner_checkpoint.read(log.store), first)
+    # After an earlier release's truncation the checkpoint may lie inside a batch.
     if (found := _between(log, begin, end)[0].locate(begin)) is not None:
         begin = min(begin, found[1].base_offset)
     keys = min(log.config.compaction_keys, map_bytes // KEY_BYTES)
@@ -113,7 +113,7 @@ def _rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[Non
                     cleaner.discard()
                 yield None
         begin = latest.end
-        log.store.replace(names.CLEANER, checkpoints.encode_offset(begin), durable=False)
+        cleaner_checkpoint.advance(log.store, begin)
 
 
 def _map(log: Log, latest: OffsetMap, transactions: CompactedTransactions, end: int) -> Steps[None]:
@@ -196,16 +196,10 @@ def _cleanable(log: Log, now_ms: int, recovery_point: int) -> list[Segment]:
     return found
 
 
-def _first_dirty(log: Log) -> int:
-    # Without a readable checkpoint everything is compacted once more, which changes nothing.
-    checkpoint = log.store.decoded(names.CLEANER, checkpoints.decode_offset) or 0
-    return checkpoint if checkpoint <= log.end_offset else 0
-
-
 def _worthwhile(log: Log, candidates: list[Segment], now_ms: int) -> bool:
     if not candidates:
         return False
-    dirty = _between(log, _first_dirty(log), log.segment_files.end_of(candidates[-1]))
+    dirty = _between(log, cleaner_checkpoint.read(log.store), log.segment_files.end_of(candidates[-1]))
     if not dirty:
         return False
     total = sum(segment.size for segment in candidates)

@@ -215,6 +215,10 @@ class Files:
         """The id of this boot of the host. If it has changed, the page cache was lost."""
         return host.boot_id()
 
+    def mount_id(self, path: str) -> str:
+        """The id of the mount that has this directory; empty if unknown. If it has changed, the page cache was lost."""
+        return host.mount_id(path)
+
     def ignores_case(self, path: str) -> bool:
         """Whether two names in this directory are one file if they differ only in case."""
         return host.ignores_case(Path(path))

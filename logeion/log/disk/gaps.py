@@ -28,6 +28,16 @@ def allow(store: Store, below: int, log_end: int) -> None:
     """Allow gaps below this offset. The first call allows those that the log may have already."""
     known = recorded(store)
     if known is None or known < below:
-        offset = max(below, log_end) if known is None else below
-        store.replace(names.GAPS_END, checkpoints.encode_synced_end(offset), durable=True)
-        store.sync_names()
+        _write(store, max(below, log_end) if known is None else below)
+
+
+def lower(store: Store, log_end: int) -> None:
+    """After a truncation: a gap among the next records is a loss again, unless ``allow`` is called."""
+    if (recorded(store) or 0) > log_end:
+        store.sync_names()  # no power cut may bring the removed segments back, with their gaps
+        _write(store, log_end)
+
+
+def _write(store: Store, offset: int) -> None:
+    store.replace(names.GAPS_END, checkpoints.encode_synced_end(offset), durable=True)
+    store.sync_names()

@@ -377,12 +377,14 @@ class Segment:
         interval: int,
         *,
         check_from: int | None = None,
+        is_damage: Callable[[Walk], bool] | None = None,
         on_batch: Callable[[BatchHeader], None] | None = None,
     ) -> Walk:
         """Write both indexes anew from the log file, and return the walk that did it.
 
         The walk's ``position`` is the end of the last good batch; the caller decides whether to cut off the rest.
-        With ``check_from``, the walk skips the batches whose index entries match ``indexed``.
+        With ``check_from``, the walk skips the batches whose index entries match ``indexed``. The indexes stay as they
+        are if ``is_damage`` holds for the walk.
         """
         builder = indexes.IndexBuilder(self.base, interval)
         begin = 0 if check_from is None else self._resume(builder, check_from)
@@ -404,7 +406,7 @@ class Segment:
                     builder.add(header.last_offset, position, header.size, header.max_timestamp)
             except OSError as error:
                 raise failed(error, "read", self.store.path(self.name + LOG)) from error
-        if walk.fault and walk.next_offset < (check_from or 0):
+        if is_damage is not None and is_damage(walk):
             return walk  # no crash explains this, and a repair needs the old index to find the batches behind it
         builder.finish()
         was_open = self.fd >= 0

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from logeion.wire.errors import MalformedError, StorageError
 
+from ..formats.checkpoints import LOST_MOUNT, RecoveryPoint
 from ..formats.names import METADATA, parse
 from .files import Data, Entry, Files
 
@@ -83,6 +84,16 @@ class Store:
     def parent(self) -> str:
         """The directory that has this one."""
         return self.directory.rpartition("/")[0] or "."
+
+    def mount_id(self) -> str:
+        """See ``Files.mount_id``."""
+        return self.files.mount_id(self.directory)
+
+    def has_lost_cache(self, point: RecoveryPoint | None) -> bool:
+        """Whether the host was rebooted, or the volume mounted again, since this point. True without a point."""
+        if point is None or point.boot_id != self.files.boot_id() or point.mount_id == LOST_MOUNT:
+            return True
+        return bool(point.mount_id) and self.mount_id() not in ("", point.mount_id)
 
     def list(self) -> list[Entry]:
         """The directory's entries, sorted by name."""

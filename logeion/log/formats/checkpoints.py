@@ -17,6 +17,8 @@ import msgspec
 from logeion.wire.errors import MalformedError
 
 LIMIT = 1 << 20
+# The mount id of a recovery point whose log is known to have lost its page cache.
+LOST_MOUNT = "lost"
 
 _STATE = struct.Struct(">Iqqq")
 _TIERED_STATE = struct.Struct(">Iqqqq")
@@ -37,13 +39,15 @@ class Indexed(msgspec.Struct, frozen=True):
 class RecoveryPoint(msgspec.Struct, frozen=True, kw_only=True):
     """All records below ``offset`` are on the device; the others were written during the boot ``boot_id``.
 
-    ``indexed`` describes the index entries below ``offset``. Earlier releases neither write nor read it.
+    ``indexed`` describes the index entries below ``offset``. ``mount_id`` names the mount of the file system, and is
+    empty if unknown. Earlier releases neither write nor read these two.
     """
 
     offset: int
     boot_id: str
     version: int = 0
     indexed: Indexed | None = None
+    mount_id: str = ""
 
 
 class CleanShutdown(msgspec.Struct, frozen=True, kw_only=True):

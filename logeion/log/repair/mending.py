@@ -285,7 +285,7 @@ def _sync_past_gaps(scrub: Scrub) -> None:
             store.files.close(fd)
     store.replace(names.EPOCHS, scrub.epochs.encode(), durable=True)
     store.sync_names()
-    raised = checkpoints.RecoveryPoint(offset=bases[-1], boot_id=point.boot_id)
+    raised = checkpoints.RecoveryPoint(offset=bases[-1], boot_id=point.boot_id, mount_id=point.mount_id)
     store.replace(names.RECOVERY_POINT, checkpoints.encode_json(raised), durable=True)
 
 

@@ -244,7 +244,9 @@ class Durability:
             self._store.files.close(fd)
 
     def _encode_point(self, offset: int, indexed: checkpoints.Indexed | None) -> bytes:
-        return checkpoints.encode_json(checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id, indexed=indexed))
+        mount_id = self._store.mount_id()
+        point = checkpoints.RecoveryPoint(offset=offset, boot_id=self._boot_id, indexed=indexed, mount_id=mount_id)
+        return checkpoints.encode_json(point)
 
     def _write_recovery_point(self, offset: int, *, durable: bool, indexed: checkpoints.Indexed | None = None) -> None:
         self._store.replace(names.RECOVERY_POINT, self._encode_point(offset, indexed), durable=durable)

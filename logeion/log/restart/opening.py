@@ -13,6 +13,7 @@ from ..disk.files import Entry, Files
 from ..disk.store import DamageError, Store, failed
 from ..formats import checkpoints, names
 from .recovery import Recovered, Recovery
+from .zeroed_tail import has_zeroed_tail, mark_mount_lost
 
 
 class Opened(NamedTuple):
@@ -56,10 +57,13 @@ def recover(
     _refuse_marked(store)
     tier = tier_file.finish_reset(store, tier_file.read(store))
     links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
+    if failure is None and has_zeroed_tail(store, config, listed):
+        mark_mount_lost(store)
+        links, listed = _apply_journal(store, config, journals, failure, replicated=replicated)
     failure = failure and _failure(store)
     if replicated and failure is None and not store.is_blank and (damage := damage_at_start(store, config)):
         raise DamageError(store.path(damage), store.directory)
-    recovery = Recovery(store, config, boot_id=boot_id, now_ms=now_ms)
+    recovery = Recovery(store, config, boot_id=boot_id, now_ms=now_ms, replicated=replicated)
     found = recovery.run(listed, tier, tiered=tiered, sync_failed=failure is not None)
     if not found.synced and found.saved_end <= 0 and not found.clean:
         # No sync is known. The process that made this log may have crashed before its first one.
@@ -69,12 +73,12 @@ def recover(
 
 
 def has_to_be_checked(files: Files, directory: str) -> bool:
-    """Whether opening this log takes long, because much of its data is read: the log was in use when the host crashed,
-    or Logeion has never opened it."""
+    """Whether opening this log takes long, because much of its data is read: the log was in use when the host crashed
+    or its volume was lost, or Logeion has never opened it."""
     store = Store(files, directory)
     try:
         point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
-        if point is not None and point.boot_id == files.boot_id():
+        if not store.has_lost_cache(point):
             return False
         return files.exists(directory) and not files.exists(store.path(names.CLEAN_SHUTDOWN))
     except (OSError, StorageError):
@@ -82,14 +86,14 @@ def has_to_be_checked(files: Files, directory: str) -> bool:
 
 
 def is_young(files: Files, directory: str) -> bool:
-    """Whether this log is new, or has only grown since it was made in this boot. Unless such a log is damaged, it opens
-    and begins a leader epoch without a sync."""
+    """Whether this log is new, or has only grown since it was made on this mount. Unless such a log is damaged, it
+    opens and begins a leader epoch without a sync."""
     store = Store(files, directory)
     try:
         if not files.exists(directory):
             return True
         point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
-        if point is None or point.offset or point.boot_id != files.boot_id():
+        if point is None or point.offset or (point.boot_id, point.mount_id) != (files.boot_id(), store.mount_id()):
             return False
     except (OSError, StorageError):
         return False

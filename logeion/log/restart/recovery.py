@@ -8,8 +8,9 @@ After a crash of the host (the boot id differs) all data above the recovery poin
 checked, the log is cut at the first bad batch, and the indexes are written anew. The recovery point has the CRCs of the
 index entries below it. If they match, the read begins at the last of these entries, otherwise at the segment's start.
 The same check follows a failed sync, because the page cache may have dropped the pages that never reached the device.
+A volume that was lost and mounted again (the mount id differs) counts as a crash of the host.
 
-A crash cannot damage data *below* the recovery point, nor any data if only the process crashed. Such damage is reported
+A crash cannot damage data that is known to be synced, nor any data if only the process crashed. Such damage is reported
 as an error, never cut off.
 """
 
@@ -64,7 +65,9 @@ class Recovered:
     clean: bool
     """Whether the log was closed cleanly, and has not changed since."""
     host_crash: bool
-    """Whether the recovery point is missing or from an earlier boot. This is also true after a clean reboot."""
+    """Whether the recovery point is missing or from an earlier boot or mount, also after a clean stop."""
+    point_is_stale: bool
+    """Whether the file of the recovery point lacks the mount id, or names an offset above the log's end."""
     saved_end: int
     """The offset in ``synced-end``; -1 without that file."""
     certain: int
@@ -77,19 +80,35 @@ class Recovered:
 
 @dataclass(frozen=True)
 class _Stop:
-    """How the log's last use ended. ``trusted`` is the recovery point, or the first offset without one."""
+    """How the log's last use ended. ``trusted`` is the recovery point, or the first offset without one.
+
+    The records below ``synced`` were on the device. ``host_crash`` without ``rebooted``: the volume was mounted again.
+    """
 
     point: checkpoints.RecoveryPoint | None
     trusted: int
     saved_end: int
+    synced: int
     clean: bool
     host_crash: bool
+    rebooted: bool
     sync_failed: bool
 
     @property
     def may_have_lost_pages(self) -> bool:
         """Whether writes that were not synced may be missing."""
         return (self.host_crash or self.sync_failed) and not self.clean
+
+    @property
+    def check_from(self) -> int:
+        """The offset from which on CRCs are checked if pages may be lost."""
+        return self.trusted if self.host_crash else max(self.trusted, self.saved_end)
+
+    def is_damage(self, walk: Walk) -> bool:
+        """Whether this walk has ended at a fault that lost pages do not explain."""
+        # An operator has accepted the cut after a failed sync. A copy from a running host may end inside any batch.
+        excused = self.sync_failed or (self.rebooted and walk.fault == "torn")
+        return bool(walk.fault) and walk.next_offset < max(self.check_from, 0 if excused else self.synced)
 
 
 @dataclass
@@ -103,11 +122,12 @@ class _Listing:
 class Recovery:
     """The recovery of one directory. ``run`` may be interrupted at any point: the next start gets the same result."""
 
-    def __init__(self, store: Store, config: LogConfig, *, boot_id: str, now_ms: int) -> None:
+    def __init__(self, store: Store, config: LogConfig, *, boot_id: str, now_ms: int, replicated: bool = False) -> None:
         self._store = store
         self._config = config
         self._boot_id = boot_id
         self._now_ms = now_ms
+        self._replicated = replicated
         self._epochs_seen: list[tuple[int, int]] = []
         self._saw_marker = False
 
@@ -119,7 +139,8 @@ class Recovery:
         listing = self._finish_interrupted(listed)
         state = self._state()
         segments, log_start, floor = self._find_segments(listing, state, tier, tiered=tiered)
-        stop = self._read_stop(segments, sync_failed=sync_failed)
+        committed = state.high_watermark if state else 0
+        stop = self._read_stop(segments, committed, sync_failed=sync_failed)
         end = self._find_end(segments, listing, stop)
         snapshots = self._sound_snapshots(listing, stop, end)
         epochs = self._epochs(segments, end, max(stop.trusted, floor) if stop.host_crash and not stop.clean else None)
@@ -127,7 +148,6 @@ class Recovery:
             epochs = with_remote_epochs(epochs, tier, log_start)
             restore_snapshot(self._store, tier, segments.peekitem(0)[0], snapshots)
         drafted = NEXT_POINT in listing.leftovers
-        committed = state.high_watermark if state else 0
         trusted = self._aborts_end(segments, stop, end) if stop.may_have_lost_pages or drafted else end
         replayed = replay(self._store, segments, snapshots, end, committed, self._now_ms, trusted)
         if drafted:
@@ -144,6 +164,8 @@ class Recovery:
             snapshots=snapshots,
             clean=stop.clean,
             host_crash=stop.host_crash,
+            point_is_stale=stop.point is not None
+            and (stop.trusted > end or self._store.mount_id() not in ("", stop.point.mount_id)),
             saved_end=stop.saved_end,
             certain=_doubt_begins(segments, stop, end),
             replayed=replayed,
@@ -189,14 +211,19 @@ class Recovery:
             raise DamageError(f"{path} is missing, and the store may lack its records: restore it from a replica", path)
         return segments, log_start, floor
 
-    def _read_stop(self, segments: SortedDict[int, Segment], *, sync_failed: bool) -> _Stop:
-        point = self._recovery_point()
+    def _read_stop(self, segments: SortedDict[int, Segment], committed: int, *, sync_failed: bool) -> _Stop:
+        point, saved_end = self._recovery_point(), self._synced_end()
+        rebooted = point is None or point.boot_id != self._boot_id
+        # Only a sole replica with flush=ack commits nothing before its own sync.
+        commits_synced = self._config.flush == "ack" and not self._replicated
         return _Stop(
             point=point,
             trusted=point.offset if point is not None else segments.peekitem(0)[0],
-            saved_end=self._synced_end(),
+            saved_end=saved_end,
+            synced=max(saved_end, committed if commits_synced and not rebooted else 0),
             clean=self._clean(segments.peekitem(-1)[1]),
-            host_crash=point is None or point.boot_id != self._boot_id,
+            host_crash=self._store.has_lost_cache(point),
+            rebooted=rebooted,
             sync_failed=sync_failed,
         )
 
@@ -208,9 +235,8 @@ class Recovery:
         if stop.may_have_lost_pages:
             if not stop.host_crash or segments.peekitem(-1)[0] < stop.trusted:
                 self._drop_failed_roll(segments)
-            check_from = stop.trusted if stop.host_crash else max(stop.trusted, stop.saved_end)
             rolled = stop.point is not None or self._store.files.exists(self._store.path(names.ROLLED))
-            end = self._check_all(segments, check_from, rolled=rolled)
+            end = self._check_all(segments, stop, rolled=rolled)
         else:
             end = self._check_tail(segments, listing)
         last: Segment = segments.peekitem(-1)[1]
@@ -367,13 +393,13 @@ class Recovery:
         if not self._epochs_seen or self._epochs_seen[-1][0] != header.leader_epoch:
             self._epochs_seen.append((header.leader_epoch, header.base_offset))
 
-    def _check_all(self, segments: SortedDict[int, Segment], trusted: int, *, rolled: bool) -> int:
-        """Check every CRC from ``trusted`` on, after a host crash or a failed sync; returns the end of the intact log.
+    def _check_all(self, segments: SortedDict[int, Segment], stop: _Stop, *, rolled: bool) -> int:
+        """Check every suspect CRC, after a host crash or a failed sync; returns the end of the intact log.
 
         ``rolled``: above the recovery point segments follow each other without a gap, because compaction stays below
         it. A gap then means that data is lost.
         """
-        first = max(segments.bisect_right(trusted) - 1, 0)
+        first = max(segments.bisect_right(stop.check_from) - 1, 0)
         suspects = list(segments.values())[first:]
         end: int = suspects[0].base
         for number, segment in enumerate(suspects):
@@ -385,14 +411,18 @@ class Recovery:
                 end = segment.base
                 continue
             walk = segment.rebuild_indexes(
-                self._config.index_interval_bytes, check_from=trusted, on_batch=self._note_batch
+                self._config.index_interval_bytes,
+                check_from=stop.check_from,
+                is_damage=stop.is_damage,
+                on_batch=self._note_batch,
             )
             end = walk.next_offset
             if walk.fault or walk.position < segment.size:
-                if end < trusted:
+                if stop.is_damage(walk):
+                    where = f"below the recovery point {stop.trusted}" if end < stop.trusted else "in synced records"
                     path = self._store.path(segment.name + names.LOG)
                     raise DamageError(
-                        f"{path} is damaged at byte {walk.position}, below the recovery point {trusted}: {walk.fault}; "
+                        f"{path} is damaged at byte {walk.position}, {where}: {walk.fault}; "
                         "restore the file from a replica",
                         path,
                     )
@@ -489,7 +519,8 @@ class Recovery:
 def _doubt_begins(segments: SortedDict[int, Segment], stop: _Stop, end: int) -> int:
     """See ``Recovered.certain``."""
     certain = end
-    if stop.point is None or not stop.host_crash:
+    # Another mount id does not end the doubt: the log may have been copied here, and not be synced.
+    if stop.point is None or not stop.rebooted:
         # ``synced-end`` is missing if an older release wrote the log, or if Logeion has never opened it. Then only
         # data above the recovery point of a log that was not closed cleanly is in doubt.
         assumed = end if stop.clean or stop.point is None else stop.trusted

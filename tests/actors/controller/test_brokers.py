@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.controller.brokers import found_by
 from logeion.actors.controller.machine import ControllerMachine, Settings
 from logeion.actors.controller.topics import Defaults
 from logeion.actors.metadata.image import (
@@ -452,3 +453,15 @@ def test_a_damaged_replica_leaves_isr_and_elr_unless_it_is_the_last_that_can_lea
     for node, shown in ((1, (2, [2], [3])), (2, (3, [3], [])), (3, (3, [3], []))):
         world.ask(m.ReplicasDown(node=node, broker_epoch=world.epochs[node], replicas=damaged))
         assert world.shown() == shown
+
+
+@pytest.mark.parametrize(
+    ("before", "now", "clean", "found"),
+    [("1", "2", False, "unsynced"), ("1", "2", True, "whole"), ("1", "1", False, "whole"), ("", "2", False, "whole")],
+)
+def test_a_volume_that_was_mounted_again_may_lack_unsynced_records(
+    before: str, now: str, clean: bool, found: str
+) -> None:
+    same = {"node": 1, "incarnation": "a", "directory_id": "d", "host": "h", "port": 1, "boot_id": "x"}
+    known = BrokerRegistered(**same, broker_epoch=1, mount_id=before)
+    assert found_by(known, m.RegisterNode(**same, mount_id=now, clean=clean)) == found

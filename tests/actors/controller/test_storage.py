@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from logeion.actors.controller.entries import pack_records, pack_snapshot, read_records, unpack_records
+from logeion.actors.controller.entries import as_batch, pack_records, pack_snapshot, read_records, unpack_records
 from logeion.actors.controller.raft.effects import AppendLog, SaveSnapshot, SaveVote, TruncateLog, Write
 from logeion.actors.controller.raft.log import continued
 from logeion.actors.controller.raft.machine import Raft
@@ -298,7 +298,7 @@ def test_a_damaged_vote_is_not_guessed(tmp_path: Path) -> None:
 def test_a_torn_last_entry_is_cut_whole(tmp_path: Path) -> None:
     storage, _ = opened(tmp_path)
     storage.carry_out([AppendLog([Entry(0, 1), entry(1, 1, topic(1))])])
-    storage.carry_out([AppendLog([entry(2, 1, topic(2), topic(3))])])
+    storage.log.append_fetched(as_batch(entry(2, 1, topic(2), topic(3))), now_ms=NOW)
     storage.close(clean=False)
     [file] = (tmp_path / DIRECTORY).glob("*.log")
     with file.open("r+b") as segment:
@@ -485,8 +485,26 @@ def test_a_step_of_appends_costs_one_sync() -> None:
     disk = MemoryDisk()
     storage, _ = opened(Path("/data"), disk)
     storage.carry_out([SaveVote(1, 1), AppendLog([Entry(0, 1)])])
+    storage.carry_out([])  # syncs the name of the new file synced-end
     before = disk.trace.count("sync /data/__cluster_metadata-0/00000000000000000000.log")
     at = len(disk.trace)
     storage.carry_out([AppendLog([entry(1, 1, ProducerIdsReserved(next_id=1)), entry(2, 1, topic(1))])])
-    assert [step.split()[0] for step in disk.trace[at:]] == ["write", "sync"]
+    assert [step.split()[0] for step in disk.trace[at:]] == ["write", "sync", "write"]
     assert before > 0
+
+
+@pytest.mark.parametrize("damaged", [False, True])
+def test_a_lost_volume_costs_only_the_entry_that_was_not_synced(damaged: bool) -> None:
+    disk, first = MemoryDisk(), entry(0, 1, topic(1))
+    disk.device.is_remote = True
+    storage, _ = opened(Path("/data"), disk)
+    storage.carry_out([AppendLog([first])])
+    disk.sync_all("/data")
+    segment = disk.names[f"/data/{DIRECTORY}/{0:020d}.log"]
+    segment.write(len(segment.data) - 10 * damaged, bytes(100))
+    disk.crash_host("kept", "kept")
+    if damaged:
+        with pytest.raises(StorageError, match="offset 0"):
+            opened(Path("/data"), disk)
+    else:
+        assert opened(Path("/data"), disk)[1].entries == [first]

@@ -1,0 +1,34 @@
+"""The file ``cleaner-offset-checkpoint``: each record below its offset has removed the older records of its key.
+
+That holds only for the records which the log had then. A tombstone that arrives there later would expire without
+effect, and its key would return. All functions raise ``StorageError``.
+"""
+
+from __future__ import annotations
+
+from ..formats import checkpoints, names
+from . import gaps
+from .store import Store
+
+
+def read(store: Store) -> int:
+    """The offset; 0 without a sound file. Everything is then compacted once more, which does no harm."""
+    return store.decoded(names.CLEANER, checkpoints.decode_offset) or 0
+
+
+def advance(store: Store, offset: int) -> None:
+    """Write the end of a round of compaction, without a sync."""
+    store.replace(names.CLEANER, checkpoints.encode_offset(offset), durable=False)
+
+
+def reset_if_above(store: Store, offset: int) -> None:
+    """Set a checkpoint above ``offset`` to 0, durably. To be called before the log gets other records from there on.
+
+    A checkpoint above the log's end may be left from an earlier release's reset, so no part of it is trusted.
+    """
+    if (checkpoint := read(store)) <= offset:
+        return
+    if gaps.recorded(store) is not None:
+        gaps.allow(store, checkpoint, checkpoint)  # an older release has noted its gaps only in the checkpoint
+    store.replace(names.CLEANER, checkpoints.encode_offset(0), durable=True)
+    store.sync_names()
