@@ -48,13 +48,15 @@ from tests.sim.world.configs import differing_files
 from tests.sim.world.engine import Violated
 from tests.sim.world.network import Port
 from tests.sim.world.replicas import PartitionProcess, ReplicaProcess
-from tests.sim.world.storage import constants_of, with_storage
+from tests.sim.world.storage import BUSY_S, constants_of, with_shared_writes, with_storage
 from tests.sim.world.world import Settings
 
 # A shorter run is a trial, and is not published.
 PUBLISHED_SEEDS = 500
 # A seed that has not come to rest by then, after all was healed, never will.
 CALM_S = 40.0
+# Busy workers get this long before the first fault, so that it finds their logs in the journal.
+WARM_UP_S = 0.3
 CHUNK = 25
 # A test gives up on a rare event after so many seeds.
 SEARCHED_MAX = 300
@@ -94,7 +96,7 @@ class Crashed(AssertionError):
 
 def drawn(seed: int) -> Settings:
     """What this seed's cluster is like."""
-    return with_storage(seed, _cluster_of(seed))
+    return with_shared_writes(seed, with_storage(seed, _cluster_of(seed)))
 
 
 def _cluster_of(seed: int) -> Settings:
@@ -279,19 +281,22 @@ class ClusterWorld(PopulatedWorld):
                 continue
             if number:
                 # Further partitions share journals and syncs with the first. Fewer clients are enough for that.
-                self.add_producer(key, pace=chance.choice((0.03, 0.1, 0.3)), until=until)
-                self.add_consumer(key)
+                self.add_producer(key, pace=self._draw_pace(), until=until)
+                if not self.settings.busy_workers:
+                    self.add_consumer(key)
                 continue
             if self.settings.seesaw or self.settings.hunted:
                 for _ in range(3 if self.settings.seesaw else 1):
                     self.add_producer(key, pace=0.02, until=until)
                 self.add_careless(key, pace=0.02, until=until)
-            for _ in range(chance.choice((1, 2))):
-                self.add_producer(key, pace=chance.choice((0.03, 0.1, 0.3)), until=until)
+            for _ in range(1 if self.settings.busy_workers else chance.choice((1, 2))):
+                self.add_producer(key, pace=self._draw_pace(), until=until)
             if chance.random() < 0.7:
                 self.add_careless(key, pace=chance.choice((0.05, 0.3)), until=until)
             for _ in range(3 if self.settings.stranded else 1):
                 self.add_consumer(key)
+        if self.settings.busy_workers:
+            self.run(self.engine.time + WARM_UP_S)
         faults = hangs.Hangs if self.settings.hangs else starvation.Starvation if self.settings.starves else Faults
         self.faults = faults(self, until, self.pace)
         self.faults.ambushes.deferred_crash = 0.05 if self._tries_reads else 0.0
@@ -315,6 +320,10 @@ class ClusterWorld(PopulatedWorld):
         self.gateway_judge.heard.judge()
         if self.crashes:
             raise Crashed(self.crashes[0])
+
+    def _draw_pace(self) -> float:
+        """The mean time between a producer's sends. In a busy worker, a log has an append in most turns."""
+        return 1.5 * BUSY_S if self.settings.busy_workers else self.engine.random.choice((0.03, 0.1, 0.3))
 
     def diverged(self, leader: PartitionProcess, lane: Port) -> None:
         if self.faults is not None:

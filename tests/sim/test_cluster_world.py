@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import multiprocessing
+from unittest import mock
 
 import pytest
 
+from logeion.log.disk.journal import Journal
 from tests.sim.cluster_world import (
     MOVING,
     SEEDS_TIMEOUT_S,
@@ -58,6 +60,17 @@ def test_no_seed_breaks_an_invariant(seeds: int, of_voters: int, further: int) -
 
 def test_most_seeds_have_several_partitions_in_one_worker() -> None:
     assert sum(settings.partitions > settings.workers for settings in map(drawn, range(1000))) > 500
+
+
+@pytest.mark.second_tier
+def test_several_logs_often_share_a_write_of_the_journal() -> None:
+    seeds = [seed for seed in range(1000) if drawn(seed).busy_workers]
+    assert len(seeds) > 250
+    with mock.patch.object(Journal, "write", autospec=True, side_effect=Journal.write) as write:
+        for seed in seeds[:8]:
+            run_seed(seed).close()
+    shared = sum(len(call.args[1]) > 1 for call in write.call_args_list)
+    assert shared > max(write.call_count / 20, 10)
 
 
 def test_one_seed_is_one_history() -> None:

@@ -128,7 +128,8 @@ class Judge:
             if known is not None and record.broker_epoch < known.broker_epoch:
                 raise Violated(f"I3: broker {record.node} from epoch {known.broker_epoch} to {record.broker_epoch}")
             host = self.world.hosts[record.node]
-            if record.directory_id == host.directory_id and record.boot_id == f"boot-{host.disk.boot}":
+            current = host.directory_id, host.disk.boot_id, host.disk.mount_id
+            if (record.directory_id, record.boot_id, record.mount_id) == current:
                 for where in [item for item in self.lost if item[0] == record.node and item not in self.log_failed]:
                     self.lost_is_known(*where)
         elif isinstance(record, PartitionChanged):

@@ -67,7 +67,7 @@ class HostDisk(Device):
             return {name: inode and twin(inode) for name, inode in names.items()}
 
         copy = HostDisk(chance, self.now_ms)
-        copy.boot, copy.inodes = self.boot, self.inodes
+        copy.boot, copy.inodes, copy.is_remote = self.boot, self.inodes, self.is_remote
         copy.make(ROOT)
         copy.names[path], copy.durable[path] = twins(self.names[path]), twins(self.durable.get(path, {}))
         copy.pending[path] = [twins(change) for change in self.pending.get(path, ())]

@@ -38,6 +38,7 @@ class Host:
         self.world = world
         self.number = number
         self.disk = HostDisk(chance, self.now_ms)
+        self.disk.is_remote = world.settings.remote_disks
         self.disk.make(DATA)
         self.disk.make(f"{DATA}/run")
         self.disk.gone = self._gone

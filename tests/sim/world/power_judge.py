@@ -74,6 +74,7 @@ class PowerJudge:
                     raise
                 if hole.epoch is None and hole.stop >= survey.size(hole.segment):
                     raise
+                copy.is_remote = False  # a sole replica would take a follower's high watermark for synced
                 log, end = open_log(), hole.start
             log.close()
             problems = Verifier(Path(spec.directory), files).run().problems

@@ -6,13 +6,15 @@ import random
 
 from msgspec.structs import replace
 
-from logeion.actors.storage import journal_syncs
+from logeion.actors.storage import journal_syncs, syncer
 from logeion.log.formats import producer_snapshot
 from logeion.log.restart import durability, snapshots
 from tests.sim.world.world import Settings
 
 # The shortest and the longest sync of a cloud disk.
 CLOUD_S = (0.002, 0.01)
+# How long the journal of a busy worker waits for its turn.
+BUSY_S = 0.03
 
 
 def with_storage(seed: int, settings: Settings) -> Settings:
@@ -26,7 +28,24 @@ def with_storage(seed: int, settings: Settings) -> Settings:
         checkpoint_bytes=chance.choice((0, 0, 100, 1000)),
         segment_ms=chance.choice((0, 0, 0, 700)),
         journal_s=chance.choice((0.0, 0.0, 0.8)),
+        remote_disks=chance.random() < 0.25,
     )
+
+
+def with_shared_writes(seed: int, settings: Settings) -> Settings:
+    """In most seeds with several busy partitions, let their logs append in the same turns of one worker."""
+    chance = random.Random(seed * 7919 + 10)
+    is_quiet = settings.groups or settings.hangs or settings.starves
+    if settings.partitions == 1 or settings.flush != "ack" or is_quiet or chance.random() < 0.3:
+        return settings
+    # Each recovery point takes a sync of the segment instead of an entry.
+    return replace(settings, workers=1, busy_workers=True, checkpoint_bytes=settings.checkpoint_bytes and 1000)
+
+
+def _plan_late_turn(syncs: journal_syncs.JournalSyncs, waits: int) -> None:
+    """A simulated step takes no time. In a real worker under load, other logs append while the journal waits."""
+    syncs._planned = True
+    syncs._system.loop.call_later(BUSY_S, syncs._turn, waits)
 
 
 def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
@@ -37,4 +56,6 @@ def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
         found += [(snapshots, "CHECKPOINT_BATCHES", 8), (producer_snapshot, "PIECE_PRODUCERS", 1)]
     if settings.journal_s:
         found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "GROUP_MAX", 1)]
+    if settings.busy_workers:
+        found += [(syncer, "JOIN_AFTER", 0), (journal_syncs.JournalSyncs, "_plan", _plan_late_turn)]
     return found

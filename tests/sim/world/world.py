@@ -69,6 +69,10 @@ class Settings(msgspec.Struct, kw_only=True):
     checkpoint_bytes: int = 0
     segment_ms: int = 0
     journal_s: float = 0.0
+    # Whether the journal waits long for its turns, so that several logs share a write.
+    busy_workers: bool = False
+    # Whether a power cut hits only a host's volume, so that the boot id stays.
+    remote_disks: bool = False
     raft_bytes: int = 1_048_576
     scrub_ms: int = 0
     compact: bool = False
