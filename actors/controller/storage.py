@@ -42,6 +42,7 @@ _CONFIG = LogConfig(
     retention_ms=-1,
     retention_bytes=-1,
     max_message_bytes=2**31 - 1,
+    segment_bytes=2**30 - 1,  # not the default, which rolls early: snapshots shorten this log
     segment_ms=2**63 - 1,
     file_delete_delay_ms=0,
     flush="ack",

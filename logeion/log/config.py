@@ -558,7 +558,7 @@ TOPIC_CONFIGS: dict[str, TopicConfig] = RARE_CONFIGS | _table(
         INT,
         "1073741824",
         between(1024, INT_MAX),
-        "the size at which a new segment begins",
+        "the size at which a new segment begins; with exactly the default, sooner as the disk fills up",
         "log.segment.bytes",
         field="segment_bytes",
         needs=NO_LEVEL,

@@ -34,6 +34,11 @@ from .state_files import StateFiles
 from .watermark import Watermark
 
 _INDEX_ENTRY_BYTES: Final[int] = OFFSET_ENTRY.size
+# The least size of an early roll, and the distance between two checks (docs/design/storage.md#early-rolls).
+EARLY_ROLL_BYTES: Final[int] = 1 << 20
+_FREE_SPACE_PARTS: Final[int] = 256
+_LOG_PARTS: Final[int] = 16
+_DEFAULT_SEGMENT_BYTES: Final[int] = LogConfig().segment_bytes
 
 
 @mypyc_attr(acyclic=True, free_list_len=1)
@@ -301,7 +306,22 @@ class Appender:
             return True
         if (segment.index_count + len(run.placed) + 1) * _INDEX_ENTRY_BYTES > config.segment_index_bytes:
             return True
+        size = run.position + header.size
+        if size // EARLY_ROLL_BYTES != run.position // EARLY_ROLL_BYTES and self._is_too_large_for_disk(size, config):
+            return True
         return self.is_too_old_for(header, config)
+
+    def _is_too_large_for_disk(self, size: int, config: LogConfig) -> bool:
+        """Whether a segment of this size would keep retention from freeing the disk when that is full."""
+        segments = self._segments
+        if not config.delete or config.segment_bytes != _DEFAULT_SEGMENT_BYTES or size * _LOG_PARTS < segments.size:
+            return False
+        try:
+            free = segments.store.files.space(segments.store.directory)[0]
+        except OSError:
+            return False
+        # The roll itself needs space. A file system that tells no size has none free.
+        return EARLY_ROLL_BYTES < free < size * _FREE_SPACE_PARTS
 
     def is_too_old_for(self, header: BatchHeader, config: LogConfig) -> bool:
         """Whether the active segment is too old to take this batch. Raises ``StorageError``."""
