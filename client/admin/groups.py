@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import cast
 
 import msgspec
@@ -12,10 +12,11 @@ from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVer
 
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
-from ..positions import TopicPartition
+from ..errors import refusal
+from ..positions import TopicPartition, by_topic
 from .base import AdminBase
 
-DESCRIBE_GROUPS, LIST_GROUPS, DELETE_GROUPS, CONSUMER_GROUP_DESCRIBE = 15, 16, 42, 69
+DESCRIBE_GROUPS, LIST_GROUPS, DELETE_GROUPS, OFFSET_DELETE, CONSUMER_GROUP_DESCRIBE = 15, 16, 42, 47, 69
 # The most idle groups in an overview.
 IDLE_SHOWN = 100
 
@@ -166,6 +167,25 @@ class Groups(AdminBase):
     async def commit_group_offsets(self, name: str, offsets: Mapping[TopicPartition, int]) -> None:
         """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
         await self._group_calls.commit(name, offsets)
+
+    async def delete_group_offsets(self, name: str, partitions: Iterable[TopicPartition]) -> None:
+        """Deletes the group's committed offsets in these partitions. Raises GroupIdNotFoundError.
+
+        Raises GroupSubscribedToTopicError for a topic that a member reads. The other offsets are still deleted.
+        """
+        topics = [
+            apis.OffsetDeleteRequestTopic(topic, [apis.OffsetDeleteRequestPartition(index) for index in indexes])
+            for topic, indexes in by_topic(partitions).items()
+        ]
+        request = apis.OffsetDeleteRequest(name, topics)
+        answer = await self._group_calls.ask(name, OFFSET_DELETE, request, apis.OffsetDeleteResponse)
+        if answer.error_code:
+            raise _refusal(answer.error_code, name)
+        rows = [(topic.name, row) for topic in answer.topics for row in topic.partitions]
+        for topic, row in rows:
+            if row.error_code:
+                done = f"{sum(not other.error_code for _, other in rows)} of {len(rows)} offsets are deleted"
+                raise refusal(row.error_code, f"{topic}[{row.partition_index}] of group {name!r} ({done})")
 
     async def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""

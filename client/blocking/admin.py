@@ -208,6 +208,13 @@ class Admin:
         """Sets committed offsets of a group without members. Raises UnknownMemberIdError if the group has members."""
         self._run(self._core.commit_group_offsets(name, offsets))
 
+    def delete_group_offsets(self, name: str, partitions: Iterable[TopicPartition]) -> None:
+        """Deletes the group's committed offsets in these partitions. Raises GroupIdNotFoundError.
+
+        Raises GroupSubscribedToTopicError for a topic that a member reads. The other offsets are still deleted.
+        """
+        self._run(self._core.delete_group_offsets(name, partitions))
+
     def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         self._run(self._core.delete_group(name))

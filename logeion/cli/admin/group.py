@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from logeion.cli.admin.delete_offsets import delete_offsets
 from logeion.cli.admin.settings import group_settings, print_settings, settings_options
 from logeion.cli.admin.targets import preview_option, target_options, time_of
 from logeion.cli.kit.common import (
@@ -325,3 +326,6 @@ def delete(names: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeo
             raise await no_group(cluster, name) from None
 
     delete_each(names, delete_one, output, bootstrap, timeout_s)
+
+
+group.add_command(delete_offsets)

@@ -58,6 +58,7 @@ group lag -w  # watch how far each group is behind
 group describe billing
 group config billing --set consumer.session.timeout.ms=50000
 group reset billing --to-time 2026-11-01T12:30
+group delete-offsets billing -t orders
 queue ls  # workers and unfinished jobs
 queue describe mail
 queue config mail --set share.retry.delay.ms=1000

@@ -28,6 +28,7 @@ COMMANDS = {
     "cluster txn": "transaction ls",
     "container": "up -n 3",
     "group list": "group ls",
+    "group offset-delete": "group delete-offsets GROUP -t TOPIC",
     "group seek": "group reset GROUP --to-earliest",
     "profile create": "profile set NAME KEY=VALUE",
     "profile current": "profile ls",

@@ -1,0 +1,78 @@
+"""``logeion group delete-offsets``: makes a group forget a topic that it no longer reads."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import click
+
+from logeion.cli.kit.common import (
+    NOT_FOUND,
+    CliError,
+    confirm,
+    connection_options,
+    count,
+    output_option,
+    print_json,
+    print_table,
+    run_client,
+    yes_option,
+)
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import say
+
+if TYPE_CHECKING:
+    from logeion.client.net.cluster import Cluster
+    from logeion.client.positions import TopicPartition
+
+COLUMNS = ("topic", "partition", "committed")
+
+
+@click.command("delete-offsets")
+@click.argument("name")
+@click.option("-t", "--topic", "topics", multiple=True, required=True, metavar="TOPIC[:PARTITION]", help="Repeatable.")
+@yes_option
+@output_option
+@connection_options
+def delete_offsets(
+    name: str, topics: tuple[str, ...], yes: bool, output: str, bootstrap: str, timeout_s: float
+) -> None:
+    """Delete the committed offsets of group NAME in some topics. Shows them, and asks. A script needs --yes.
+
+    The group may have members, but none that subscribes to these topics.
+    """
+    offsets = run_client(bootstrap, timeout_s, lambda cluster: _find_offsets(cluster, name, topics))
+    rows = [(*where, offset) for where, offset in offsets.items()]
+    if output != "json":
+        print_table(COLUMNS, rows)
+    what = f"{count(len(rows), 'committed offset')} of group {name!r}"
+    confirm(f"Delete {what}?", yes, unattended=False)
+    run_client(bootstrap, timeout_s, lambda cluster: _delete_offsets(cluster, name, list(offsets)))
+    if output == "json":
+        print_json({"group": name, "partitions": [dict(zip(COLUMNS, row, strict=True)) for row in rows]})
+    else:
+        say(f"deleted {what}")
+
+
+async def _find_offsets(cluster: Cluster, name: str, topics: tuple[str, ...]) -> dict[TopicPartition, int]:
+    from logeion.cli.admin.lag import describe
+    from logeion.cli.kit.names import named
+    from logeion.client.admin.groups import Groups
+
+    committed = await Groups(cluster).group_offsets(name)
+    if found := {where: committed[where] for where in await named(cluster, topics) if where in committed}:
+        return found
+    await describe(cluster, name)  # the group itself may be missing
+    hint = f"`{again(f'group describe {name}')}` shows its topics"
+    raise CliError(f"group {name!r} has no committed offset in {', '.join(topics)}", hint, NOT_FOUND)
+
+
+async def _delete_offsets(cluster: Cluster, name: str, partitions: list[TopicPartition]) -> None:
+    from logeion.client.admin.groups import Groups
+    from logeion.errors import GroupSubscribedToTopicError
+
+    try:
+        await Groups(cluster).delete_group_offsets(name, partitions)
+    except GroupSubscribedToTopicError as error:
+        hint = f"stop the consumers of that topic first; `{again(f'group members {name}')}` shows them"
+        raise CliError(str(error), hint) from error
