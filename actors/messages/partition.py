@@ -140,13 +140,14 @@ class Advanced(Message, frozen=True, kw_only=True):
 class FindOffset(Message, frozen=True, kw_only=True):
     """Gateway to Partition: ListOffsets; ``timestamp`` is milliseconds or a special value (-1 … -6).
 
-    A ``probe`` is refused while the leader could take no records.
+    A ``probe`` is refused while the leader could take no records. ``trim_offset`` asks for ``freed_bytes``.
     """
 
     epoch: int
     timestamp: int
     read_committed: bool = False
     probe: bool = False
+    trim_offset: int = -1
 
 
 class OffsetFound(Message, frozen=True, kw_only=True):
@@ -155,6 +156,7 @@ class OffsetFound(Message, frozen=True, kw_only=True):
     offset: int
     timestamp: int = -1
     leader_epoch: int = -1
+    freed_bytes: int = -1
 
 
 class FindEpochEnd(Message, frozen=True, kw_only=True):

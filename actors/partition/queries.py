@@ -82,6 +82,9 @@ class Queries(Component):
             raise errors.KafkaStorageError(obstacle)
         if message.timestamp == RECORDS_END:
             return OffsetFound(offset=self._records_end.search(self.loop.time()))
+        if message.timestamp == EARLIEST and message.trim_offset >= 0:
+            freed = self._log.retention.count_freed(message.trim_offset)
+            return OffsetFound(offset=self._machine.offsets.log_start, freed_bytes=freed)
         if message.timestamp == PADDED_TO:
             return OffsetFound(offset=padded_to(self._log))
         return self._find(message.timestamp, read_committed=message.read_committed)

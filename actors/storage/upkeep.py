@@ -179,6 +179,7 @@ class Upkeep:
 
     def _trim(self, offset: int) -> int:
         start = self._log.delete_before(offset)
+        self._log.retention.drop_emptied()
         self._free_if_short()
         return start
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import logeion
 from tests.cli import test_usage
 from tests.harness.broker import running_broker
 from tests.harness.in_process import records, values
@@ -60,11 +61,58 @@ def test_a_trim_deletes_what_it_has_shown_and_nothing_unasked(run: Run, bootstra
     assert json.loads(run("topic trim old:1 --before-offset 2 --dry-run -o json")) == {
         "done": False,
         "partitions": [{"topic": "old", "partition": 1, "start": 0, "new_start": 2, "end": 5}],
+        "freed_bytes": 0,
+        "groups": [],
+        "all_groups": True,
     }
     assert left() == [b"01234", b"01234"]
     assert "trimmed 1 partition" in run("topic trim old:1 --before-offset 4 --yes") and left() == [b"01234", b"4"]
     assert "trimmed 1 partition" in run("topic trim old --before-time 1500 --yes") and left() == [b"234", b"4"]
     assert "trimmed 2 partitions" in run("topic trim old --all --yes") and left() == [b"", b""]
+
+
+def test_a_trim_names_its_bytes_and_the_groups_that_lose_records(run: Run, bootstrap: str) -> None:
+    def measure_size() -> int:
+        return next(int(row["size_bytes"]) for row in json.loads(run("topic ls -o json")) if row["topic"] == "bulky")
+
+    def read_groups() -> object:
+        return json.loads(run("topic trim bulky --before-offset 3 --dry-run -o json"))["groups"]
+
+    run("topic create bulky -p 1 -c segment.bytes=1500000")
+    where = logeion.TopicPartition("bulky", 0)
+    with logeion.connect(bootstrap) as client, client.producer(compression_type="none") as producer:
+        for _ in range(4):
+            producer.send("bulky", bytes(600_000)).result(30)
+        client.admin.commit_group_offsets("behind", {where: 1})
+        client.admin.commit_group_offsets("ahead", {where: 3})
+        client.admin.reset_queue("jobs", {where: 2})
+        with client.consume("bulky", group="fresh", auto_offset_reset="earliest", enable_auto_commit=False) as fresh:
+            assert fresh.poll(60)
+            losses = [("fresh", 3), ("behind", 2), ("jobs", 1)]
+            assert read_groups() == [{"group": group, "unread": unread} for group, unread in losses]
+    asked = run("topic trim bulky --before-offset 3", code=2)
+    assert "frees 1.2 MB" in asked and "'behind' loses 2 unread offsets" in asked
+    for place in ("--before-offset 3", "--all"):
+        before = measure_size()
+        freed = json.loads(run(f"topic trim bulky {place} --yes -o json"))["freed_bytes"]
+        assert before - measure_size() == freed > 1_200_000
+
+
+def test_a_running_group_forgets_only_a_topic_that_it_does_not_read(run: Run, bootstrap: str) -> None:
+    run("topic create former current -p 2")
+    offsets = {logeion.TopicPartition(topic, index): 0 for topic in ("former", "current") for index in (0, 1)}
+    with logeion.connect(bootstrap) as client:
+        client.admin.commit_group_offsets("moved", offsets)
+        with client.consume("current", group="moved") as member:
+            until(lambda: member.assignment, 60)
+            assert "add --yes" in run("group delete-offsets moved -t former", code=2)
+            assert "stop the consumers" in run("group delete-offsets moved -t current -y", code=1)
+            assert client.admin.group_offsets("moved") == offsets
+            assert len(json.loads(run("group delete-offsets moved -t former:1 -y -o json"))["partitions"]) == 1
+            assert "deleted 1 committed offset " in run("group delete-offsets moved -t former -y")
+        assert list(client.admin.group_offsets("moved")) == [("current", 0), ("current", 1)]
+    assert "no committed offset" in run("group delete-offsets moved -t former -y", code=3)
+    assert "moved" in run("group delete-offsets movd -t former -y", code=3)
 
 
 def test_a_compacted_topic_is_not_trimmed(run: Run) -> None:

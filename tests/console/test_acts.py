@@ -189,7 +189,10 @@ def test_bad_input_is_refused_with_its_reason(http: httpx.Client, path: str, bod
 def test_a_trim_shows_first_what_it_deletes(users: Users, http: httpx.Client) -> None:
     topic = filled(users, [b"a", b"b", b"c"])
     rows = [{"partition": partition, "start": 0, "new": 2, "end": 3} for partition in (0, 1)]
-    assert post(http, "topic/trim", name=topic, to="time", time_ms=2500, dry_run=True) == {"done": False, "rows": rows}
+    assert (
+        post(http, "topic/trim", name=topic, to="time", time_ms=2500, dry_run=True).items()
+        >= {"done": False, "rows": rows, "freed_bytes": 0, "groups": []}.items()
+    )
     post(http, "topic/trim", 428, name=topic, to="latest")
     post(http, "topic/trim", 400, name=topic, confirm=topic, to="offset", offset=4)
     post(http, "topic/trim", 400, name=topic, confirm=topic, to="time", time_ms=10**15)

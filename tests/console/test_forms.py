@@ -390,10 +390,13 @@ def test_a_preview_follows_the_fields_and_changes_nothing(shop: Shop, editor: Pa
 
 def test_a_trim_spares_the_records_that_came_after_its_preview(shop: Shop, editor: Page) -> None:
     shop.topic("shop-late")
+    shop.admin.commit_group_offsets("shop-<b>late", {("shop-late", 0): 1})
     visit(editor, "topic?name=shop-late")
     click(editor, "Trim")
     fill(editor, {"Delete": "All records", "Type shop-late to confirm": "shop-late"})
     expect(control(editor, "Delete records")).to_be_enabled()
+    expect(editor.locator(".preview")).to_contain_text("lose unread offsets: shop-<b>late (2).")
+    expect(editor.locator(".preview")).to_contain_text("This frees 0 B")
     shop.broker.produce("shop-late", "late", partition=0)
     submit(editor)
     expect(editor.locator("#done")).to_have_text("Trimmed shop-late by 3 offsets.")

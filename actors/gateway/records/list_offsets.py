@@ -8,6 +8,7 @@ from logeion.wire import apis, errors
 from ...messages import FindOffset, OffsetFound
 from ...metadata.image import Topic
 from ...runtime.cluster.cluster_view import ClusterView
+from ...runtime.cluster.permissions import CLUSTER, DELETE, DESCRIBE, TOPIC
 from ..core.pace import paced
 from ..core.requests import Deadline, each
 from ..port.connection import Exchange
@@ -39,6 +40,10 @@ async def list_offsets(
     # A probe asks for the partition's health as it is now.
     patience = Deadline(0.0) if request.replica_id == apis.PROBE_REPLICA_ID else patience_within(deadline)
 
+    def may_see_size(topic: Topic | None) -> bool:
+        allows = exchange.connection.rights.allows
+        return topic is not None and (allows(DELETE, TOPIC, topic.name) or allows(DESCRIBE, CLUSTER))
+
     async def find(item: tuple[Topic | None, apis.ListOffsetsPartition]) -> apis.ListOffsetsPartitionResponse:
         topic, asked = item
         try:
@@ -53,6 +58,7 @@ async def list_offsets(
             timestamp=found.timestamp,
             offset=found.offset,
             leader_epoch=found.leader_epoch,
+            freed_bytes=found.freed_bytes if found.freed_bytes >= 0 and may_see_size(topic) else -1,
         )
 
     items = [
@@ -109,7 +115,9 @@ async def _find(
         if epoch < needed:
             raise errors.NotLeaderOrFollowerError("the partition's new leader is not ready yet")
         read_committed, probe = request.isolation_level == READ_COMMITTED, request.replica_id == apis.PROBE_REPLICA_ID
-        return FindOffset(epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe)
+        return FindOffset(
+            epoch=epoch, timestamp=timestamp, read_committed=read_committed, probe=probe, trim_offset=asked.trim_offset
+        )
 
     return await ask_with_watermark(
         partitions, topic.topic_id, asked.partition_index, message, OffsetFound, deadline, patience

@@ -8,6 +8,7 @@ from msgspec import Meta
 
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.places import Place, Placed, find_place
+from logeion.client.admin.trims import predict_trim
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -17,6 +18,9 @@ from logeion.wire.errors import UnknownMemberIdError
 from ...runtime.cluster.permissions import DELETE, GROUP, READ, TOPIC
 from ..monitor.queries import LAST, Number
 from .kafka import Body, Destroying, Kafka, Name, Partition
+
+# How long a trim looks for the groups that lose records.
+PREDICT_S = 4.0
 
 Partitions = Annotated[str, Meta(pattern=r"\A[^:]{1,1000}(:[0-9]{1,9})?\Z")]
 
@@ -86,6 +90,7 @@ async def trim(kafka: Kafka, call: Call) -> object:
             shown = max(asked.cuts.get(where.partition, 0), placed.start)
             found[where] = placed._replace(offset=min(placed.offset, shown))
     cuts = {where: placed.offset for where, placed in found.items() if placed.offset > placed.start}
+    effects = await kafka.read(call, lambda cluster: predict_trim(cluster, found, PREDICT_S))
 
     async def work(cluster: Cluster) -> None:
         async def cut(where: TopicPartition) -> None:
@@ -101,7 +106,7 @@ async def trim(kafka: Kafka, call: Call) -> object:
         {"partition": where.partition, "start": placed.start, "new": placed.offset, "end": placed.end}
         for where, placed in found.items()
     ]
-    return {"done": not asked.dry_run, "rows": rows}
+    return {"done": not asked.dry_run, "rows": rows, **effects.as_fields()}
 
 
 async def reset(kafka: Kafka, call: Call) -> object:

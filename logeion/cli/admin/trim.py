@@ -18,17 +18,21 @@ from logeion.cli.kit.common import (
     print_json,
     print_table,
     run_client,
+    size_text,
     yes_option,
 )
 from logeion.cli.kit.hints import again
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.terminal import note, say
 
 if TYPE_CHECKING:
     from logeion.client.admin.places import Placed
+    from logeion.client.admin.trims import TrimEffects
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
 
 COLUMNS = ("topic", "partition", "start", "new_start", "end")
+# The most groups that get a warning each.
+NAMED_MAX = 20
 
 
 @click.command()
@@ -51,7 +55,12 @@ def trim(
     bootstrap: str,
     timeout_s: float,
 ) -> None:
-    """Delete the oldest records of topics or partitions. Shows the new starts, and asks. A script needs --yes."""
+    """Delete the oldest records of topics or partitions. Shows the new starts, and asks. A script needs --yes.
+
+    It also shows the disk space that comes back, and the groups and queues that have not read the records.
+    """
+    from logeion.client.admin.trims import predict_trim
+
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
     now_ms = time.time() * 1000
@@ -61,17 +70,34 @@ def trim(
     plan = run_client(bootstrap, timeout_s, lambda cluster: _plan(cluster, topics, before_offset, when))
     rows = [(*where, *placed) for where, placed in plan.items()]
     cuts = {where: placed.offset for where, placed in plan.items() if placed.offset > placed.start}
+    effects = run_client(bootstrap, timeout_s, lambda cluster: predict_trim(cluster, plan, timeout_s / 2))
     if output != "json":
         print_table([column.replace("_", " ") for column in COLUMNS], rows)
+    if cuts:
+        _note_effects(effects)
     if cuts and not dry_run:
         offsets = sum(placed.offset - placed.start for placed in plan.values())
         names = ", ".join(dict.fromkeys(where.topic for where in cuts))
         confirm(f"Delete the records at {count(offsets, 'offset')} of {names}?", yes, unattended=False)
         run_client(bootstrap, timeout_s, lambda cluster: _cut(cluster, cuts))
     if output == "json":
-        print_json({"done": not dry_run, "partitions": [dict(zip(COLUMNS, row, strict=True)) for row in rows]})
+        partitions = [dict(zip(COLUMNS, row, strict=True)) for row in rows]
+        print_json({"done": not dry_run, "partitions": partitions, **effects.as_fields()})
     else:
         say("dry run: nothing was changed" if dry_run else f"trimmed {count(len(cuts), 'partition')}")
+
+
+def _note_effects(effects: TrimEffects) -> None:
+    if effects.freed_bytes is None:
+        note("the brokers do not tell how much disk space this frees")
+    else:
+        note(f"this frees {size_text(effects.freed_bytes)} for each replica; only whole segments leave the disk")
+    for group, unread in list(effects.unread.items())[:NAMED_MAX]:
+        note(f"warning: group {group!r} loses {count(unread, 'unread offset')}")
+    if len(effects.unread) > NAMED_MAX:
+        note(f"warning: {len(effects.unread)} groups in all lose unread offsets; -o json lists them")
+    if not effects.all_groups:
+        note("warning: some groups could not be checked, and may lose unread records")
 
 
 async def _plan(

@@ -13,8 +13,8 @@ const PREVIEW_AFTER_MS = 250;
 /**
  * Opens a form. `send(values, rows)` does the work, and the form closes unless it throws.
  * `confirm` is a name that must be typed first. `preview(values)` asks the node what would happen, and returns the
- * `rows` and `columns` of a table; nothing is sent before that is shown. `note` stands below the command.
- * `remedy(error, reopen)` may return a button for an error.
+ * `rows` and `columns` of a table, and perhaps `remarks`; nothing is sent before that is shown.
+ * `note` stands below the command. `remedy(error, reopen)` may return a button for an error.
  */
 export function openForm({ title, intro, fields = [], verb, confirm, preview, command, note, send, remedy, other }) {
   const asked = confirm === undefined ? fields : [...fields, confirmation(confirm)];
@@ -60,7 +60,7 @@ export function openForm({ title, intro, fields = [], verb, confirm, preview, co
       const [answer] = await Promise.allSettled([preview(values)]);
       if (mine !== wanted) return;
       rows = answer.value?.rows;
-      show(previewed, rows && previewTable(rows, answer.value.columns));
+      show(previewed, rows && previewTable(rows, answer.value.columns), answer.value?.remarks);
       previewed.ariaBusy = false;
       if (answer.reason) return refused(answer.reason);
       shown = mine;

@@ -3,7 +3,7 @@
 import { act } from "./acts.js";
 import { post } from "./api.js";
 import { h } from "./dom.js";
-import { count, plural, sentence } from "./format.js";
+import { bytes, count, plural, sentence } from "./format.js";
 import { pairs } from "./forms.js";
 import { address, bold, figure, notice } from "./parts.js";
 
@@ -84,18 +84,30 @@ export function isoTime(ms) {
   return ms === undefined ? "TIME" : new Date(ms).toISOString().replace(".000", "");
 }
 
+const NAMED_MAX = 10;
+
+function trimRemarks({ freed_bytes, groups, all_groups }) {
+  const named = groups.slice(0, NAMED_MAX).map(({ group, unread }) => `${group} (${count(unread)})`).join(", ");
+  const more = groups.length > NAMED_MAX ? `, and ${count(groups.length - NAMED_MAX)} more` : "";
+  return [
+    freed_bytes !== null && h("p", `This frees ${bytes(freed_bytes)} for each replica, in whole segments.`),
+    groups.length > 0 && notice("warn", `These groups lose unread offsets: ${named}${more}.`),
+    !all_groups && notice("warn", "Some groups could not be checked, and may lose unread records."),
+  ];
+}
+
 export function trimTopic(topic) {
   const { name } = topic;
   const options = { offset: "Records before an offset", time: "Records before a time", latest: "All records" };
   async function preview({ confirm, ...values }) {
-    const { rows } = await post("topic/trim", { name, ...values, dry_run: true });
+    const { rows, ...effects } = await post("topic/trim", { name, ...values, dry_run: true });
     const columns = [
       ["Partition", "partition"],
       figure("First offset", "start"),
       figure("New first", "new"),
       ["Deleted", (row) => bold(row.new - row.start), "number"],
     ];
-    return { rows, columns };
+    return { rows, columns, remarks: trimRemarks(effects) };
   }
   act({
     title: `Trim ${name}`,

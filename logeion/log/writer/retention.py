@@ -21,7 +21,7 @@ from ..formats import checkpoints, names
 from ..restart.durability import Durability
 from ..restart.snapshots import Snapshots
 from ..restart.tier import snapshot_at
-from .appender import Appender
+from .appender import EARLY_ROLL_BYTES, Appender
 from .state_files import StateFiles
 from .tier import Tier
 from .watermark import Watermark
@@ -107,11 +107,23 @@ class Retention:
         segments = self._segments
         return segments.purge_is_due(sys.maxsize) or (segments.active.size > 0 and segments.start >= segments.end)
 
-    def free_now(self) -> None:
-        """Give back the space of deleted records without ``file.delete.delay.ms``."""
-        if self._segments.active.size and self._segments.start >= self._segments.end:
+    def count_freed(self, offset: int) -> int:
+        """The bytes of the segments that ``delete_before(offset)`` and ``drop_emptied`` would remove."""
+        segments = self._segments
+        if offset >= segments.end and segments.active.size >= EARLY_ROLL_BYTES:
+            return segments.size
+        below = max(segments.by_base.bisect_right(offset) - 1, 0)
+        return sum(segment.size for segment in islice(segments.by_base.values(), below))
+
+    def drop_emptied(self, least_bytes: int = EARLY_ROLL_BYTES) -> None:
+        """Remove the active segment if all its records are deleted. A small one is not worth a roll at each trim."""
+        if self._segments.active.size >= least_bytes and self._segments.start >= self._segments.end:
             self._roll()
             self._remove_below_start()
+
+    def free_now(self) -> None:
+        """Give back the space of deleted records without ``file.delete.delay.ms``."""
+        self.drop_emptied(1)
         self.unfinished |= self._segments.purge(sys.maxsize, 0)
 
     def forget_unfinished(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from ..fields import (
+    OWN_TAG,
     ZERO_UUID,
     Int8,
     Int16,
@@ -217,6 +218,8 @@ class ListOffsetsPartition(Struct):
     partition_index: Int32 = 0
     current_leader_epoch: Annotated[Int32, Since(4)] = -1
     timestamp: Int64 = 0
+    # Logeion's own, beside the timestamp of the log's start: asks for the ``freed_bytes`` of a trim at this offset.
+    trim_offset: Annotated[Int64, Since(6), Tagged(OWN_TAG)] = -1
 
 
 class ListOffsetsTopic(Struct):
@@ -243,6 +246,7 @@ class ListOffsetsPartitionResponse(Struct):
     timestamp: Int64 = -1
     offset: Int64 = -1
     leader_epoch: Annotated[Int32, Since(4)] = -1
+    freed_bytes: Annotated[Int64, Since(6), Tagged(OWN_TAG)] = -1
 
 
 class ListOffsetsTopicResponse(Struct):

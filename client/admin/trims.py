@@ -1,0 +1,121 @@
+"""What a trim would do: the bytes that it frees, and the groups that lose unread records."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import NamedTuple, cast
+
+from logeion.wire import apis
+from logeion.wire.errors import GroupIdNotFoundError, LogeionError
+from logeion.wire.receipts import is_receipt
+
+from .. import clock
+from ..consumer.consumer import EARLIEST, LIST_OFFSETS
+from ..consumer.group_offsets import GROUPS_TOGETHER, GroupOffsets
+from ..consumer.scan import for_each
+from ..net.cluster import Cluster
+from ..positions import TopicPartition, by_topic
+from .groups import GroupListing
+from .places import Placed
+from .probe import records_ends
+from .queues import SHARE, Queues
+
+Cuts = Mapping[TopicPartition, Placed]
+
+
+class TrimEffects(NamedTuple):
+    """``freed_bytes`` count one replica; None if a leader does not tell them.
+
+    ``unread`` has the offsets that each group or queue loses, the most first. Without ``all_groups`` some are missing.
+    """
+
+    freed_bytes: int | None
+    unread: dict[str, int]
+    all_groups: bool
+
+    def as_fields(self) -> dict[str, object]:
+        """The fields of the command's and the route's JSON."""
+        groups = [{"group": group, "unread": unread} for group, unread in self.unread.items()]
+        return {"freed_bytes": self.freed_bytes, "groups": groups, "all_groups": self.all_groups}
+
+
+async def predict_trim(cluster: Cluster, plan: Cuts, within_s: float) -> TrimEffects:
+    """Raises no error of the cluster: a trim cures a full disk, on which the coordinators may not answer."""
+    cuts = {where: placed for where, placed in plan.items() if placed.offset > placed.start}
+    if not cuts:
+        return TrimEffects(0, {}, True)
+    freed, unread, all_groups = None, dict[str, int](), False
+    with suppress(LogeionError, TimeoutError):
+        async with clock.timeout(within_s):
+            await cluster.refresh(list(by_topic(cuts)))
+            freed = await _count_bytes(cluster, cuts)
+            all_groups = await _count_unread(cluster, cuts, unread)
+    return TrimEffects(freed, dict(sorted(unread.items(), key=lambda item: (-item[1], item[0]))), all_groups)
+
+
+async def _count_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
+    leaders = {where: cluster.metadata.leader(*where) for where in cuts}
+    sizes: list[int] = []
+
+    def make_row(where: TopicPartition) -> apis.ListOffsetsPartition:
+        return apis.ListOffsetsPartition(where.partition, timestamp=EARLIEST, trim_offset=cuts[where].offset)
+
+    async def ask(node: int) -> None:
+        topics = [
+            apis.ListOffsetsTopic(name, [make_row(TopicPartition(name, index)) for index in indexes])
+            for name, indexes in by_topic(where for where in cuts if leaders[where] == node).items()
+        ]
+        with suppress(LogeionError):
+            answer = await cluster.call(LIST_OFFSETS, apis.ListOffsetsRequest(-1, 0, topics), node=node)
+            for topic in cast(apis.ListOffsetsResponse, answer).topics:
+                sizes.extend(row.freed_bytes for row in topic.partitions if row.freed_bytes >= 0)
+
+    await asyncio.gather(*map(ask, set(leaders.values())))
+    return sum(sizes) if len(sizes) == len(cuts) else None
+
+
+async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[str, int]) -> bool:
+    """Fills ``unread``, which so outlasts a timeout. Returns whether all groups have answered."""
+    admin, all_groups = Queues(cluster), True
+    ends = await records_ends(cluster, cuts)
+    groups = [listed for listed in await admin.groups() if not is_receipt(listed.group)]
+    topics = {where.topic for where in cuts}
+
+    async def find_positions(listed: GroupListing) -> dict[TopicPartition, int]:
+        if listed.kind.lower() == SHARE:
+            backlog = (await admin.queue_backlog(listed.group)).items()
+            return {where: jobs.start_offset or 0 for where, jobs in backlog if jobs.lag != 0}
+        if isinstance(offsets := committed[listed.group], LogeionError):
+            raise offsets
+        # Before its first commit in a partition of its topics, a group has finished nothing there.
+        read = {where.topic for where in offsets}
+        if listed.state != "Empty" and not topics <= read:
+            read |= {where.topic for member in (await admin.group(listed.group)).members for where in member.partitions}
+        if topics.isdisjoint(read):
+            return {}
+        return {where: offsets[where].offset if where in offsets else 0 for where in cuts if where.topic in read}
+
+    async def count(listed: GroupListing) -> None:
+        nonlocal all_groups
+        try:
+            positions = await find_positions(listed)
+        except LogeionError as error:
+            all_groups &= isinstance(error, GroupIdNotFoundError)
+            return
+        if lost := sum(
+            max(min(cut.offset, ends.get(where, cut.end)) - max(offset, cut.start), 0)
+            for where, offset in positions.items()
+            if (cut := cuts.get(where))
+        ):
+            unread[listed.group] = lost
+
+    # The groups in use come first, in case the time is too short for all.
+    groups.sort(key=lambda listed: listed.idle)
+    for at in range(0, len(groups), GROUPS_TOGETHER):
+        some = groups[at : at + GROUPS_TOGETHER]
+        names = [listed.group for listed in some if listed.kind.lower() != SHARE]
+        committed = await GroupOffsets(cluster).committed_of(names)
+        await for_each(some, count)
+    return all_groups
