@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
 from typing import Any, Protocol, TypeVar, Unpack, overload
 
 from ..arguments import checks_arguments
+from ..consumer.forgotten import Finalizer
 from ..consumer.member import Callback
 from ..errors import ClosedError
 from ..net.cluster import Cluster, lone_cluster
@@ -185,9 +187,10 @@ class Consumer(Subscriber[K, V]):
 
     A record counts as finished when the loop asks for the next one. The consumer starts when it is first asked for a
     record. Leaving its ``async with``, calling ``close`` or closing its client commits the finished records and leaves
-    the group. See ``Subscriber`` for groups and commits.
+    the group. So does garbage collection, while the event loop runs. See ``Subscriber`` for groups and commits.
     """
 
+    _finalizer: Finalizer[Consumer[K, V]] | None = None
     _own_cluster: Cluster | None
     _open_clients: OpenClients | None
 
@@ -264,15 +267,24 @@ class Consumer(Subscriber[K, V]):
             except BaseException:
                 await self._own_cluster.close()
                 raise
+        if self.member is not None and self._finalizer is None:
+            self._finalizer = Finalizer(self, Consumer.close, asyncio.get_running_loop())
+            self._finalizer.watch(self.member)
         await super()._start()
         if self._open_clients is not None:
-            self._open_clients.add(self)
+            self._open_clients.add(self._stand_in)
+
+    @property
+    def _stand_in(self) -> Consumer[K, V]:
+        return self if self._finalizer is None else self._finalizer.stand_in
 
     async def _disconnect(self) -> None:
         try:
             await super()._disconnect()
         finally:
+            if self._finalizer is not None:
+                self._finalizer.cancel()
             if self._open_clients is not None:
-                self._open_clients.discard(self)
+                self._open_clients.discard(self._stand_in)
             if self._own_cluster is not None:
                 await self._own_cluster.close()

@@ -685,7 +685,7 @@ def typed(topics: Sequence[Any]) -> list[Topic[Any, Any]]:
     return [raw_topic(topic) if isinstance(topic, str) else topic for topic in found]
 
 
-def source_of(consumer: Subscriber[Any, Any]) -> TransactionSource:
+def source_of(consumer: Subscriber[Any, Any], owner: object = None) -> TransactionSource:
     """The consumer's part in a new transaction.
 
     Raises TypeError, and ConfigError for a consumer whose offsets a transaction cannot commit.
@@ -699,4 +699,4 @@ def source_of(consumer: Subscriber[Any, Any]) -> TransactionSource:
             "this consumer would also commit the offsets of aborted transactions: "
             "create it with enable_auto_commit=False"
         )
-    return TransactionSource(consumer.member, consumer.reader, consumer.finish, consumer.seek)
+    return TransactionSource(consumer.member, consumer.reader, consumer.finish, consumer.seek, owner)

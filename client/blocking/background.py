@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import contextvars
 import logging
 import os
 import queue
@@ -159,9 +160,17 @@ class Background:
 
     async def in_thread(self, work: Callable[[], T]) -> T:
         """Runs ``work`` in another thread, where it may wait for this loop."""
-        jobs = self._jobs
-        if jobs is None:
-            return await asyncio.to_thread(work)
+        until = clock.now() + EXIT_S
+        while (jobs := self._jobs) is None:
+            try:
+                running = self.loop.run_in_executor(None, contextvars.copy_context().run, work)
+            except RuntimeError as error:
+                # Python shuts the executors down a moment before it calls the exit handlers.
+                if "shutdown" not in str(error) or clock.now() >= until:
+                    raise
+                await clock.sleep(0.01)
+            else:
+                return await running
         job = _Job(work)
         jobs.put(job)
         return await asyncio.wrap_future(job.done)

@@ -140,7 +140,7 @@ class Client:
             (on_assigned, on_revoked, on_lost),
             checked(ConsumerSettings, settings, config),
         )
-        self._made.add(consumer)
+        self._made.add(consumer.stand_in)
         return consumer
 
     @overload

@@ -13,6 +13,7 @@ from logeion.wire.errors import LogeionError
 from .. import clock, crashes, instance, telemetry
 from ..aio.subscriber import Subscriber, check_callbacks, typed
 from ..arguments import checked_argument, checks_arguments
+from ..consumer.forgotten import Finalizer
 from ..consumer.handout import Ends
 from ..consumer.member import Callback
 from ..consumer.spans import HandedSpans
@@ -57,6 +58,8 @@ class Consumer(Generic[K, V]):
     Make one directly, with its own connection, or with ``Client.consume``. The consumer starts at its first use.
     Leaving its ``with`` or closing the client closes it and commits the finished records. Use a consumer in one thread
     only; ``close`` may come from any thread. Rebalance callbacks run on other threads, one at a time.
+
+    A member of a group is also closed when it is garbage collected. That happens in the background, so prefer ``with``.
 
     A group without committed offsets begins where ``auto_offset_reset`` says. With "latest" the consumer commits that
     position, so the group also gets the records that arrive while its members are down. The consumer waits for offsets
@@ -178,6 +181,15 @@ class Consumer(Generic[K, V]):
         # ``close`` waits for a callback that runs, and then for ``on_revoked``.
         self._callbacks_s = 2 * settings.get("max_poll_interval_ms", 300_000) / 1000 if any(callbacks) else 0.0
         self._closed = False  # set once closing is complete
+        self._finalizer: Finalizer[Consumer[K, V]] | None = None
+        if self._core.member is not None:
+            self._finalizer = Finalizer(self, Consumer._end_forgotten, background.loop)
+            self._finalizer.watch(self._core.member)
+
+    @property
+    def stand_in(self) -> Consumer[K, V]:
+        """Internal: what the client and the exit handler hold to close this consumer."""
+        return self if self._finalizer is None else self._finalizer.stand_in
 
     def __enter__(self) -> Consumer[K, V]:
         self._open()
@@ -197,18 +209,21 @@ class Consumer(Generic[K, V]):
         if not self._started:
             self._core.closing.check()
             self._started = True
-            opened(self)
+            opened(self.stand_in)
 
     def __iter__(self) -> Iterator[Record[K, V]]:
         self._core.usable()
-        with self._core.closing:
-            self._start()
-            while True:
-                records = self._core.fetched()
-                yield from records if telemetry.tracer is None else self._spans.around(records, self._spans.begin)
-                self._background.run(self._core.fill())
-                if self._core.at_end:
-                    return
+        try:
+            with self._core.closing:
+                self._start()
+                while True:
+                    records = self._core.fetched()
+                    yield from records if telemetry.tracer is None else self._spans.around(records, self._spans.begin)
+                    self._background.run(self._core.fill())
+                    if self._core.at_end:
+                        return
+        finally:
+            del self  # a notebook keeps the traceback of an interrupt, and with it this frame
 
     @checks_arguments
     def batches(self, *, max_records: int | None = None, max_wait: float = 0.2) -> Iterator[Batch[K, V]]:
@@ -217,11 +232,14 @@ class Consumer(Generic[K, V]):
         A batch holds the records that arrive within ``max_wait`` seconds of its first one.
         """
         self._core.usable()
-        with self._core.closing:
-            self._start()
-            core, run = self._core, self._background.run
-            while batch := core.full_batch(max_records) or run(core.next_batch(max_records, max_wait)):
-                yield from self._spans.around([Batch(batch, self, batch._ends)], self._spans.begin_batch)
+        try:
+            with self._core.closing:
+                self._start()
+                core, run = self._core, self._background.run
+                while batch := core.full_batch(max_records) or run(core.next_batch(max_records, max_wait)):
+                    yield from self._spans.around([Batch(batch, self, batch._ends)], self._spans.begin_batch)
+        finally:
+            del self  # a notebook keeps the traceback of an interrupt, and with it this frame
 
     def poll(self, timeout: float | None = 0.0) -> Record[K, V] | None:
         """The next record, or None if none arrives within ``timeout`` seconds or before the consumer is closed.
@@ -344,7 +362,9 @@ class Consumer(Generic[K, V]):
         self._spans.end()
         if self._closed or (self._core.closing.begun and self._core.in_callback):
             return
-        closed(self)
+        closed(self.stand_in)
+        if self._finalizer is not None:
+            self._finalizer.cancel()
         try:
             self._background.end(self._end(), limit_s)
         except TimeoutError:
@@ -358,6 +378,14 @@ class Consumer(Generic[K, V]):
         finally:
             if self._own_cluster is not None:
                 await self._own_cluster.close()
+
+    async def _end_forgotten(self) -> None:
+        self._spans.end()
+        try:
+            await self._end()
+        finally:
+            self._closed = True
+            closed(self)
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: closes the consumer at the interpreter's exit.

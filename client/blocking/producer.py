@@ -490,7 +490,9 @@ class Producer:
         for consumer in consumers:
             if not isinstance(consumer, Consumer):
                 raise TypeError(f"a transaction takes consumers from client.consume(…), not {type(consumer).__name__}")
-        self.background.run(self._core.transactions.begin([source_of(consumer.subscriber) for consumer in consumers]))
+        self.background.run(
+            self._core.transactions.begin([source_of(consumer.subscriber, consumer) for consumer in consumers])
+        )
 
     @checks_arguments
     def send_offsets_to_transaction(self, offsets: Offsets, group: str | GroupIdentity) -> None:

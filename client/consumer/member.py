@@ -58,6 +58,13 @@ _members: weakref.WeakValueDictionary[int, Member] = weakref.WeakValueDictionary
 _callback_task: contextvars.ContextVar[object] = contextvars.ContextVar("logeion_callback", default=None)
 
 
+def _find_members(cluster: Cluster, group: str) -> Iterator[Member]:
+    for reference in _members.valuerefs():
+        member = reference()
+        if member and (member.group, member._cluster.metadata.cluster_id) == (group, cluster.metadata.cluster_id):
+            yield member
+
+
 class _InterruptedError(Exception):
     """Ends a round whose member was expelled, or has failed, in the middle of a step."""
 
@@ -96,6 +103,8 @@ class Member(abc.ABC):
         self._reporting: asyncio.Task[None] | None = None
         self._leaves = seat is not None and seat.leaves
         self.leave_reason: str = ""  # for the coordinator's log, unless the program closes the consumer
+        self.is_forgotten: bool = False  # its consumer was garbage collected
+        self.on_start: Callable[[Member], None] = lambda member: None
         self._purpose = cluster.own_purpose("member")
         self._commit_purpose = cluster.own_purpose("commit")  # a commit must not wait behind a join
         self._offsets = GroupOffsets(cluster)
@@ -137,6 +146,26 @@ class Member(abc.ABC):
         self._task.add_done_callback(self._ended)
         if self._seat is not None:
             self._reporting = asyncio.create_task(self._report(self._seat.progress))
+        self.on_start(self)
+
+    def find_siblings(self) -> list[Member]:
+        """The other members in this process that have the same group and one of the same topics."""
+        topics = set(self._membership.topics)
+        return [
+            other
+            for other in _find_members(self._cluster, self.group)
+            if other is not self and not other._cluster.elsewhere and not topics.isdisjoint(other._membership.topics)
+        ]
+
+    @property
+    def has_partitions(self) -> bool:
+        """Whether the member reads any partition."""
+        return bool(self._consumer.assignment)
+
+    @property
+    def is_cancelled(self) -> bool:
+        """Whether ``close`` or the end of the event loop has cancelled the member's task."""
+        return self._task is not None and self._task.cancelling() > 0
 
     async def _report(self, progress: Progress) -> None:
         """From the first join on, tells the runner whenever the program's loop has asked for records."""
@@ -263,13 +292,11 @@ class Member(abc.ABC):
     @staticmethod
     def note_chosen(cluster: Cluster, group: str, offsets: Mapping[TopicPartition, CommittedOffset]) -> None:
         """Tells the group's members in this process of committed offsets, so that ``standing`` repeats them."""
-        for reference in _members.valuerefs():
-            member = reference()
-            if member and (member.group, member._cluster.metadata.cluster_id) == (group, cluster.metadata.cluster_id):
-                for tp, offset in offsets.items():
-                    if (position := member._consumer.at(tp)) is not None:
-                        position.progress.stored = offset.offset, offset.metadata, offset.leader_epoch
-                        position.progress.sought = -1
+        for member in _find_members(cluster, group):
+            for tp, offset in offsets.items():
+                if (position := member._consumer.at(tp)) is not None:
+                    position.progress.stored = offset.offset, offset.metadata, offset.leader_epoch
+                    position.progress.sought = -1
 
     def standing(self) -> dict[TopicPartition, CommittedOffset]:
         """The commit that changes nothing, for each partition with a valid position."""
@@ -453,6 +480,7 @@ class Member(abc.ABC):
     async def _live(self) -> None:
         while not self._membership.topics:
             await self._change()
+        await self._wait_for_forgotten()
         while self.life.state is not State.FAILED and not self.life.closing:
             try:
                 if self.life.state is State.LOSING:
@@ -466,6 +494,16 @@ class Member(abc.ABC):
                 if self._refused(error):
                     await clock.sleep(backoff_s(self._tries))
                 self.on(Event.JOIN)
+
+    async def _wait_for_forgotten(self) -> None:
+        """A predecessor with the same instance id must commit and leave first, or one would fence the other."""
+        if (instance_id := self._membership.instance_id) is None:
+            return
+        until = clock.now() + LAST_COMMIT_S + LEAVE_S
+        for other in self.find_siblings():
+            if other.is_forgotten and other._membership.instance_id == instance_id:
+                while other.life.state is not State.CLOSED and clock.now() < until:
+                    await clock.sleep(0.02)
 
     def _refused(self, error: LogeionError) -> bool:
         """Acts on the error of a request. Returns whether to wait, and then repeat the request."""

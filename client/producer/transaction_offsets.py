@@ -42,7 +42,9 @@ class TransactionSource:
         reader: Consumer,
         finish: Callable[[], None],
         seek: Callable[[TopicPartition, int], Awaitable[None]],
+        owner: object = None,
     ) -> None:
+        self._owner = owner  # a blocking consumer would leave its group if it were garbage collected
         self._member, self._reader, self._finish, self._seek = member, reader, finish, seek
         self._sent: dict[Position, int] = {}
         self._losses, self._began_expelled = self._member.life.losses, self._member.life.expelled

@@ -83,11 +83,12 @@ def main() -> None:
             stack.callback(worker.terminate)
 
         attempts = {}
-        for record in client.consume(f"sent-{name}", auto_offset_reset="earliest"):
-            number, attempt = map(int, record.value.split())
-            attempts[number] = attempt
-            if len(attempts) == chosen.mails:
-                break
+        with client.consume(f"sent-{name}", auto_offset_reset="earliest") as records:
+            for record in records:
+                number, attempt = map(int, record.value.split())
+                attempts[number] = attempt
+                if len(attempts) == chosen.mails:
+                    break
         letter = next(iter(client.consume(logeion.Topic(f"dlq.{name}", value=Mail), auto_offset_reset="earliest")))
 
         print(f"{sum(worker.exitcode == -signal.SIGKILL for worker in workers)} of {WORKERS} workers were killed")

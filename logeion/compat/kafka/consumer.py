@@ -20,6 +20,7 @@ from logeion.client.blocking.consumer import on_thread
 from logeion.client.consumer.closing import Closing
 from logeion.client.consumer.commits import Commits
 from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
+from logeion.client.consumer.forgotten import Finalizer
 from logeion.client.consumer.group_offsets import CommittedOffset, GroupOffsets
 from logeion.client.consumer.spans import HandedSpans
 from logeion.client.consumer.tasks import begin, cancel
@@ -106,6 +107,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     - An automatic commit covers what ``poll`` had returned before it was called again. At ``close`` it covers all that
       was returned.
     - Rebalances run in the background, too.
+    - A consumer that is garbage collected leaves its group. It does not commit the records of its last ``poll``.
     - ``next()`` without a subscription raises IllegalStateError, and does not wait.
     - A topic that is deleted and recreated is read from its start, also with ``auto_offset_reset="latest"``.
     - The assignors are ``range`` and ``cooperative-sticky``, given as names or as classes with these names. The default
@@ -144,7 +146,6 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._listener: ConsumerRebalanceListener | None = None
         self._manual = False
         self._committing: asyncio.Task[None] | None = None
-        self._commits = Commits(self._group or "", self._commit_from_outside)  # a member has its own
         self._last_async: asyncio.Task[None] | None = None
         self._callbacks: deque[tuple[asyncio.Task[None], Callable[[Any, Any], object], Any]] = deque()
         self._calling_back = threading.Lock()
@@ -152,7 +153,10 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         self._closing = Closing("KafkaConsumer")
         self._spans = HandedSpans(self._group)
         self._gone = False
-        opened(self)
+        self._finalizer = Finalizer(self, KafkaConsumer._end_forgotten, self._background.loop)
+        stand_in = self._finalizer.stand_in
+        self._commits = Commits(self._group or "", stand_in._commit_from_outside)  # a member has its own
+        opened(stand_in)
         if topics:
             lists = ([given] if isinstance(given, str | Topic) else given for given in topics)
             self.subscribe([name for names in lists for name in names])
@@ -192,7 +196,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
             self._run(self._replace(names, self._settings).__aenter__())
             self._topics = names
         if wanted is not None:
-            self._watching = self._run(_make(lambda: asyncio.create_task(self._watch(wanted))))
+            self._watching = self._run(_make(lambda: asyncio.create_task(self._finalizer.stand_in._watch(wanted))))
 
     async def _matching(self, pattern: re.Pattern[str]) -> frozenset[str]:
         await self._cluster.refresh()
@@ -248,7 +252,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
     def _replace(self, topics: Collection[str], settings: Mapping[str, Any]) -> Subscriber[Any, Any]:
         """Ends the present subscription or assignment, and makes a consumer of these topics."""
         earlier = self._core
-        self._run(self._end(autocommit=True, finished=self._has_finished()))
+        self._run(self._end(autocommit=True, finished=earlier is not None and self._has_finished()))
         raw = [_Raw(name, self._key, self._value) for name in topics]
         listener, loop = self._listener, self._background
         callbacks = {
@@ -260,6 +264,7 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         core: Subscriber[Any, Any] = self._run(_make(lambda: Subscriber(self._cluster, raw, **options)))
         if earlier is not None:
             core.controls.keep_pauses(earlier.controls)
+        self._finalizer.watch(core.member)
         self._core = core
         return core
 
@@ -674,7 +679,8 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
                 self._run(self._async_commits(left_s()))
                 self._call_back()  # while the consumer is open: a callback may repeat a failed commit
         finally:
-            closed(self)
+            closed(self._finalizer.stand_in)
+            self._finalizer.cancel()
             with translated():
                 self._background.end(end())
         if self._background.elsewhere:
@@ -689,6 +695,13 @@ class KafkaConsumer(Iterator[ConsumerRecord]):
         finally:
             self._gone = True
             await self._cluster.close()
+
+    async def _end_forgotten(self) -> None:
+        self._spans.end()
+        try:
+            await self._closing.close(lambda: self._disconnect(autocommit=True, finished=False))
+        finally:
+            closed(self)
 
     def close_at_exit(self, timeout_s: float) -> None:
         """Internal: leaves the group when the interpreter exits. Otherwise the other members wait for the session
@@ -723,6 +736,7 @@ async def _within(work: Coroutine[Any, Any, Any], timeout_ms: float) -> Any:
 def _in_signal_handler() -> bool:
     """Whether a signal handler is among the callers. Python passes it the frame that it has interrupted."""
     frame = inspect.currentframe()
+    frame = frame and frame.f_back  # this frame's own variables would form a cycle that keeps the consumer
     while frame is not None and frame.f_back is not None:
         names, rest, _, values = inspect.getargvalues(frame)
         more = values.get(rest) if rest else ()
