@@ -138,6 +138,7 @@ def check_kafka_python(slot: tuple[int, int, str], message: Struct) -> None:
     key, version, kind = slot
     if isinstance(message, ApiVersionsResponse):
         message.error_code = 0  # with an error they always read version 0
+    drop_own_fields(message, version)
     raw = frame(slot, message)
     assert ours_back(slot, raw) == message
     theirs = kafka_python_classes()[key, kind]
