@@ -323,7 +323,7 @@ class ClusterWorld(PopulatedWorld):
 
     def _draw_pace(self) -> float:
         """The mean time between a producer's sends. In a busy worker, a log has an append in most turns."""
-        return 1.5 * BUSY_S if self.settings.busy_workers else self.engine.random.choice((0.03, 0.1, 0.3))
+        return BUSY_S if self.settings.busy_workers else self.engine.random.choice((0.03, 0.1, 0.3))
 
     def diverged(self, leader: PartitionProcess, lane: Port) -> None:
         if self.faults is not None:
