@@ -66,7 +66,7 @@ def replay(accounts: dict[tuple[str, int], Stored], record: Record) -> tuple[str
     is_update, *_, progress = msgspec.msgpack.decode(record.value or b"")
     before = accounts.get((group, partition))
     if progress is not None and (before is not None or not is_update):
-        end, ranges, _ = progress
+        end, ranges, *_ = progress
         states = before.open | dict.fromkeys(range(before.end, end), AVAILABLE) if before and is_update else {}
         for first, last, state, *_ in ranges:
             states |= dict.fromkeys(range(first, last + 1), state)
