@@ -16,19 +16,30 @@ from logeion.wire.batch import BatchHeader
 from logeion.wire.markers import read_marker, skip_markers
 from logeion.wire.records import batch_records
 
-from ..messages import FetchOffsets, GroupEntry, GroupPositions, GroupsListed, OffsetsFetched, PositionsListed
+from ..messages import (
+    Assignee,
+    FetchOffsets,
+    GroupEntry,
+    GroupPositions,
+    GroupsListed,
+    ListPositions,
+    OffsetsFetched,
+    PositionsListed,
+)
 from ..rules.expiry_delay import ExpiryDelay
 from ..settings.sections import GroupsSection
 from ..storage.tail import BATCH_BYTES_MAX
+from .assignees import list_classic_assignees, make_assignee
 from .group_table import GroupTable
-from .idle_groups import Summary, Survey, summarise_group
+from .idle_groups import ONCE, Summary, Survey, summarise_group
 from .kafka_schemas import usual_commit
 from .machine import GroupMachine
 from .pending import Pending
-from .records import ClassicValue, MemberKey, OffsetKey, OffsetValue, ShareValue
+from .records import ClassicValue, MemberKey, MemberValue, OffsetKey, OffsetValue, ShareValue
 from .share import SHARE
 from .step import Now
 from .stored import LARGE_GROUP, UNREADABLE, GroupStore, Stored, assemble, checked_key, keys_of
+from .watch import EMPTY_GROUPS_MAX, GroupWatch
 
 # Records read for one page of positions.
 PAGE_RECORDS = 2_000
@@ -52,6 +63,11 @@ class GroupIndex:
         self._pending = Pending()
         # The decoded positions of the groups that have not changed since the last listing.
         self._listed: dict[str, GroupPositions] = {}
+        self.watch: GroupWatch = GroupWatch(self._read_positions)
+        self.on_change: Callable[[], None] | None = None
+        """Set after the replay. From then on, changed groups are watched. Called when one without members changes."""
+        # The groups whose members the present batch changes.
+        self._regrouped: set[str] = set()
 
     def skip_batches(self, data: memoryview, at: int) -> int:
         """Where to go on in ``data``, from the batch at ``at``. Markers change nothing while no transaction is open.
@@ -78,6 +94,10 @@ class GroupIndex:
                 self.apply(Stored.of(record), producer_id)
             except UNREADABLE as error:
                 skipped.append(f"the record at offset {record.offset} is skipped: {error}")
+        while self._regrouped:
+            group = self._regrouped.pop()
+            if self.watch.lacks_visitors(group) and len(self._settled(group)) <= LARGE_GROUP:
+                self.watch.note_visitors(self._positions(group))
         return skipped
 
     def apply(self, record: Stored, producer_id: int | None = None) -> None:
@@ -88,7 +108,13 @@ class GroupIndex:
         # Nearly every record is a committed offset. Decoding those would double the time of a replay.
         group = usual_commit(record.key, record.value)
         if group is None:
-            group = checked_key(record).group
+            key = checked_key(record)
+            group = key.group
+            if self.on_change is not None and type(key) is not OffsetKey:
+                self._regrouped.add(group)
+        if self.on_change is not None and group not in self.watch.groups and record.value is not None:
+            # The old offsets show what a returning group has missed.
+            self.watch.add(group, self._positions(group) if len(self._settled(group)) <= PAGE_RECORDS else None)
         self._forget_decoded(group)
         records = self.groups.edit(group)
         if producer_id is not None:
@@ -113,6 +139,8 @@ class GroupIndex:
             self._drop_if_empty(group)
 
     def _forget_decoded(self, group: str) -> None:
+        if self.on_change is not None and self.watch.note_change(group):
+            self.on_change()
         self._listed.pop(group, None)
         self._summaries.pop(group, None)
 
@@ -200,11 +228,27 @@ class GroupIndex:
             return self._summaries[group].used_ms
         return None
 
-    def positions(self, after: str | None) -> Steps[PositionsListed]:
-        """One page of committed positions: those of the groups whose names follow ``after``, sorted by name."""
+    def watch_recent(self, groups: Iterable[str], now_ms: int) -> Steps[None]:
+        """After the replay, watch those of the groups that have members or are likely to return."""
+        for group in filter(self.groups.__contains__, groups):
+            summary = yield from self._summarise(group)
+            may_return = summary.traits.runs != ONCE and not summary.is_idle(now_ms)
+            if summary.traits.has_members or (may_return and len(self.watch.groups) < EMPTY_GROUPS_MAX):
+                self.watch.add(group)
+
+    def list_positions(self, request: ListPositions, now: float) -> Steps[PositionsListed]:
+        """The answer to the request, with the groups' histories at this monotonic time."""
+        if request.only is not None:
+            only = yield from self._read_positions(request.only)
+            return PositionsListed(groups=[self.watch.add_history(only, now)] if only else [])
+        after = request.after
+        if request.watched:
+            names: Iterable[str] = sorted(name for name in self.watch.list_notable() if after is None or name > after)
+        else:
+            names = self.groups.names_after(after)
         found: list[GroupPositions] = []
         records = left_out = 0
-        for group in self.groups.names_after(after):
+        for group in names:
             if self._is_among(group, self.survey.unlisted):
                 self._listed.pop(group, None)
                 left_out += 1
@@ -213,26 +257,37 @@ class GroupIndex:
                 continue
             if records >= PAGE_RECORDS:
                 return PositionsListed(groups=found, more=True, left_out=left_out)
-            if group not in self._listed:
-                self._listed[group] = yield from self.about(group, partial(self._positions, group))
-                yield None
-            found.append(self._listed[group])
-            records += max(1, found[-1].members + sum(map(len, found[-1].topics.values())))
+            if positions := (yield from self._read_positions(group)):
+                found.append(self.watch.add_history(positions, now))
+                records += _weigh_positions(found[-1])
+                if found[-1].histories:
+                    yield None
         return PositionsListed(groups=found, left_out=left_out)
+
+    def _read_positions(self, group: str) -> Steps[GroupPositions | None]:
+        if group not in self._listed and group in self.groups:
+            self._listed[group] = yield from self.about(group, partial(self._positions, group))
+            yield None
+        return self._listed.get(group)
 
     def _positions(self, group: str) -> GroupPositions:
         members, share, topics = 0, False, dict[str, list[tuple[int, int]]]()
+        assignees: list[Assignee] = []
         for record in assemble(self._settled(group)):
             match record.key, record.value:
                 case OffsetKey(partition=partition), OffsetValue() as position:
                     topics.setdefault(position.topic_id, []).append((partition, position.offset))
+                case MemberKey(member_id=member_id), MemberValue() as member:
+                    members += 1
+                    assignees.append(make_assignee(member_id, member))
                 case MemberKey(), _:
                     members += 1
                 case _, ClassicValue() as head:
                     members += len(head.members)
+                    assignees += list_classic_assignees(head)
                 case _, ShareValue():
                     share = True
-        return GroupPositions(group, members, topics, share)
+        return GroupPositions(group, members, topics, share, assignees)
 
     def gone(self, group: str, existing: Collection[str] | Mapping[str, object]) -> list[str]:
         """The topics in which the group has positions, but which are not among the ``existing``."""
@@ -261,3 +316,13 @@ class GroupIndex:
     def _would_write(self, group: str, now: Now) -> bool:
         migrates = self.kafka_format and GroupStore(self._settled(group)).migrate()
         return bool(migrates or self.machine(group).expire(now).records)
+
+
+def _weigh_positions(group: GroupPositions) -> int:
+    """The group's share of a page, in records. A classic assignment may hold long names."""
+    offsets = sum(map(len, group.topics.values()))
+    if not group.members:
+        return max(1, offsets, len(group.histories))
+    topics = (topic for assignee in group.assignees for topic in assignee.topics.items())
+    assigned = sum(len(name) // 100 + 1 + len(partitions) for name, partitions in topics)
+    return max(1, group.members + offsets, assigned, len(group.histories))

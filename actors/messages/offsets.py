@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from logeion.console.progress import Bounds, History, Member
 from logeion.console.shapes import ProducerList
 
 from .base import Message
@@ -39,9 +40,20 @@ class ListPositions(Message, frozen=True, kw_only=True):
     """Node to a group index: send the committed offsets of all groups, in the order of the groups' names.
 
     One answer has only a part of the groups: it begins behind the group ``after``, or at the first group for None.
+    ``watched`` asks only for the groups that may need attention, and ``only`` for one group.
     """
 
     after: str | None = None
+    watched: bool = False
+    only: str | None = None
+
+
+class Assignee(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A member and its partitions by topic id, or ``by_name`` of the topic as the classic protocol has them."""
+
+    member: Member
+    topics: dict[str, list[int]]
+    by_name: bool = False
 
 
 class GroupPositions(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -52,6 +64,14 @@ class GroupPositions(msgspec.Struct, frozen=True, array_like=True, gc=False):
     topics: dict[str, list[tuple[int, int]]]
     # A share group has no committed offsets.
     share: bool = False
+    # Empty while the members' partitions are not known.
+    assignees: list[Assignee] = []
+    # Only for a watched group: the history by topic id and partition.
+    histories: list[tuple[str, int, History]] = []
+    # How long a service has had no members.
+    absent_ms: int = 0
+    # Whether the group has had members for over a third of the time.
+    usually_present: bool = False
 
 
 class PositionsListed(Message, frozen=True, kw_only=True):
@@ -75,6 +95,24 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     clients: bool = False
     own: bool = False
     producers_of: str = ""
+    # Only the logs of the topics with these ids.
+    topics: list[str] | None = None
+    # Asks instead for the timestamps of the records at these topic ids, partitions and offsets.
+    times_of: list[tuple[str, int, int]] = []
+
+
+class GatherLogs(Message, frozen=True, kw_only=True):
+    """A group index to its Node: send the figures of these topics' logs from all nodes, as ``LogsDescribed``."""
+
+    topics: list[str]
+
+
+class OffsetsMissed(Message, frozen=True, kw_only=True):
+    """A group index to its Node: this number of offsets was deleted before the group had committed them."""
+
+    group: str
+    topic: str
+    count: int
 
 
 class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -91,6 +129,14 @@ class LogEnds(msgspec.Struct, frozen=True, array_like=True, gc=False):
     held_back: int = 0
     transaction_idle_ms: int = 0
     trailing: int = 0
+    # The producer of the oldest open transaction, and ``trailing`` for the last stable offset.
+    open_producer: int = -1
+    stable_trailing: int = 0
+
+    @property
+    def bounds(self) -> Bounds:
+        """The figures that decide a lag."""
+        return Bounds(self.start, self.end, self.trailing)
 
 
 class Traffic(msgspec.Struct, array_like=True, gc=False):
@@ -135,6 +181,8 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     throttled: int = 0
     # None from a release that does not know ``producers_of``.
     producers: ProducerList | None = None
+    disk_full: bool = False
+    timestamps: list[tuple[tuple[str, int, int], int]] = []
 
 
 class DescribeSyncs(Message, frozen=True, kw_only=True):
@@ -155,6 +203,8 @@ AnyOffsetMessage = (
     | ListPositions
     | PositionsListed
     | DescribeLogs
+    | GatherLogs
+    | OffsetsMissed
     | LogsDescribed
     | DescribeSyncs
     | SyncsDescribed

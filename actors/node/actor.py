@@ -433,6 +433,14 @@ class NodeShell(Shell):
     def _on_offsets_expired(self, lane: Lane, request: int, message: m.OffsetsExpired) -> None:
         self.monitor.chronicle.note_expiry(message)
 
+    @handles(m.OffsetsMissed)
+    def _on_offsets_missed(self, lane: Lane, request: int, message: m.OffsetsMissed) -> None:
+        self.monitor.chronicle.on_offsets_missed(message)
+
+    @handles(m.GatherLogs)
+    async def _on_gather_logs(self, lane: Lane, request: int, message: m.GatherLogs) -> m.Message:
+        return m.LogsDescribed(logs=list((await self.monitor.offsets.logs(message.topics)).values()))
+
     @handles(m.DescribeSyncs)
     async def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:
         workers = await self.monitor.offsets.syncs()

@@ -9,11 +9,14 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 PROTOCOL_TYPE = "consumer"
 OWNED_SINCE, GENERATION_SINCE, RACK_SINCE = 1, 2, 3
 ASSIGNMENT_VERSION_MAX = 3
+# A client chooses the bytes of an assignment. Monitoring reads no longer one.
+MONITORED_BYTES_MAX = 100_000
 
 TopicPartition = tuple[str, int]
 
@@ -120,6 +123,15 @@ def read_assignment(data: bytes) -> Assignment:
     reader = _Reader(data)
     reader.int16()
     return Assignment(reader.partitions(), reader.blob())
+
+
+def read_assigned_topics(data: bytes) -> dict[str, list[int]]:
+    """The partitions of an assignment by topic; none if it is malformed or very long."""
+    topics: dict[str, list[int]] = {}
+    with suppress(ValueError):
+        for topic, partition in read_assignment(data).partitions if len(data) <= MONITORED_BYTES_MAX else ():
+            topics.setdefault(topic, []).append(partition)
+    return topics
 
 
 def _string(text: str) -> bytes:

@@ -5,6 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Collection, Iterator
 
+from msgspec.structs import replace
+
+from logeion.log.reading.lookup import find_timestamp
+from logeion.wire.errors import StorageError
+
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
 from ..runtime.process.usage import usage
@@ -19,7 +24,13 @@ SEARCH_S = 0.01
 def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescribed:
     """The figures of the open logs. They are only read, so a paused actor has figures too."""
     if asked.clients:
-        return LogsDescribed(logs=[], able=list(_able(residents)))
+        disk_full = _is_disk_full(residents)
+        return LogsDescribed(logs=[], able=[] if disk_full else list(_able(residents)), disk_full=disk_full)
+    if asked.times_of:
+        return LogsDescribed(logs=[], timestamps=list(_find_timestamps(residents, asked.times_of)))
+    if asked.topics is not None:
+        topics = set(asked.topics)
+        residents = [resident for resident, shell in _leaders(residents) if shell.spec.topic_id in topics]
     if not asked.own:
         _search(residents)
     logs, closed = [], []
@@ -38,9 +49,11 @@ def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescr
         held_back = end - log.last_stable_offset if leads and not resident.loop.suspended else 0
         idle_ms = shell.serving.described().transaction_idle_ms if held_back else 0
         trailing = end - shell.serving.records_end.offset if leads else 0
-        logs.append(
-            LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms, trailing)
-        )
+        ends = LogEnds(spec.topic_id, spec.partition, log.start_offset, end, log.size, held_back, idle_ms, trailing)
+        if held_back:
+            markers = end - held_back - shell.serving.records_end.below_open.offset
+            ends = replace(ends, open_producer=log.producers.first_open_producer, stable_trailing=markers)
+        logs.append(ends)
     return LogsDescribed(logs=logs, closed=closed, usage=usage() if asked.own else None)
 
 
@@ -50,12 +63,34 @@ def _leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, Partit
             yield resident, shell
 
 
+def _is_disk_full(residents: Collection[Resident]) -> bool:
+    """All logs are on one disk, so the room is measured once."""
+    for resident, shell in _leaders(residents):
+        return Room(resident.system, shell.spec.data_dir).measure().is_short
+    return False
+
+
+def _find_timestamps(
+    residents: Collection[Resident], places: list[tuple[str, int, int]]
+) -> Iterator[tuple[tuple[str, int, int], int]]:
+    """The timestamps at these offsets, as far as ``SEARCH_S`` allows."""
+    shells = (shell for resident, shell in _leaders(residents) if not resident.loop.suspended)
+    logs = {(shell.spec.topic_id, shell.spec.partition): shell.serving.log for shell in shells if shell.serving}
+    deadline = time.monotonic() + SEARCH_S
+    for place in places:
+        if (log := logs.get(place[:2])) is not None:
+            try:
+                yield place, find_timestamp(log, place[2])
+            except StorageError:
+                yield place, -1  # readers and the scrubber report damage
+            if time.monotonic() > deadline:
+                return
+
+
 def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
-    """The partitions whose leaders could take records. All logs are on one disk, so the room is measured once."""
-    for number, (resident, shell) in enumerate(_leaders(residents)):
+    """The partitions whose leaders could take records, if the disk has room."""
+    for resident, shell in _leaders(residents):
         spec = shell.spec
-        if not number and Room(resident.system, spec.data_dir).measure().is_short:
-            return
         hangs = shell.serving is not None and (shell.serving.syncer.overdue or shell.serving.upkeep.jobs.overdue)
         if not hangs and not resident.loop.work().paused:
             yield spec.topic_id, spec.partition
@@ -63,7 +98,9 @@ def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
 
 def _search(residents: Collection[Resident]) -> None:
     shells = (shell for resident, shell in _leaders(residents) if not resident.loop.suspended)
-    ends = (shell.serving.records_end for shell in shells if shell.serving)
+    leaders = [shell.serving for shell in shells if shell.serving]
+    ends = [leader.records_end for leader in leaders]
+    ends += (leader.records_end.below_open for leader in leaders if leader.log.producers.first_open is not None)
     due = sorted((end for end in ends if not end.is_exact), key=lambda shell: shell.searched_at)
     began = time.monotonic()
     for searched in due:

@@ -201,6 +201,51 @@ CLUSTER_METRICS: dict[str, list[Row]] = {
         ),
         Row("kafka_consumergroup_lag_sum", "consumergroup,topic", "The sum of the group's lags in a topic."),
         Row("kafka_consumergroup_members", "consumergroup", "Members of the group."),
+        Row(
+            "logeion_consumergroup_state",
+            "consumergroup,topic,partition,state",
+            "1 for the state: caught_up, working, stuck, blocked, no_consumer or unknown.",
+        ),
+        Row(
+            "logeion_consumergroup_assigned",
+            "consumergroup,topic",
+            "1 while a member has a partition of the topic; otherwise left out.",
+        ),
+        Row(
+            "logeion_consumergroup_lag_records",
+            "consumergroup,topic,partition",
+            "Records that the group has yet to read, also before its first commit.",
+        ),
+        Row(
+            "logeion_consumergroup_lag_seconds",
+            "consumergroup,topic,partition",
+            "The age of the oldest unread record, by its timestamp.",
+        ),
+        Row(
+            "logeion_consumergroup_standstill_seconds",
+            "consumergroup,topic,partition",
+            "How long members have had waiting records without moving the offset. It stays when they leave.",
+        ),
+        Row(
+            "logeion_consumergroup_standstill_attempts",
+            "consumergroup,topic,partition",
+            "Members in a row that have not moved the offset, if more than one.",
+        ),
+        Row(
+            "logeion_consumergroup_blocked_seconds",
+            "consumergroup,topic,partition",
+            "How long a member has waited at an open transaction.",
+        ),
+        Row(
+            "logeion_consumergroup_deleted_unread_offsets",
+            "consumergroup,topic,partition",
+            "Offsets between the committed offset and the log's start.",
+        ),
+        Row(
+            "logeion_consumergroup_missed_offsets",
+            "consumergroup,topic,partition",
+            "Offsets that were deleted unread, until an hour after the group has gone on.",
+        ),
     ],
     "Queues": [
         Row("logeion_queue_waiting_records", "group,topic,partition", "Records that wait for a worker."),

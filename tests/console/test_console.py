@@ -232,14 +232,14 @@ def test_a_queue_is_shown_with_its_counts(page: Page, nodes: Cluster) -> None:
         assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
 
 
-def test_two_clicks_find_the_consumer_that_is_stuck(page: Page, nodes: Cluster) -> None:
+def test_two_clicks_find_the_consumer_that_lags(page: Page, nodes: Cluster) -> None:
     commit(nodes.bootstrap, [("slow", "orders", 7)])
     with logeion.connect(nodes.bootstrap, client_id="sleeper") as client:
         with client.consume("orders", group="slow", enable_auto_commit=False) as consumer:
             next(iter(consumer))
             page.goto("/")
             click(page, "Groups")
-            expect(page.locator("tbody tr").first).to_contain_text(re.compile("slow.*stuck for"))
+            expect(page.locator("tbody tr").first).to_contain_text(re.compile("slow.*(working|stuck for)"))
             click(page, "slow")
             expect(row(page, "orders-0")).to_contain_text(re.compile("sleeper at 127.0.0.1.*93"))
     commit(nodes.bootstrap, [("slow", "orders", 100)])

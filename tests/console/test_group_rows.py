@@ -11,8 +11,8 @@ import logeion
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.metadata.security import Acl, AclChanged
-from logeion.actors.node.monitor.groups_api import VIEWS_MAX, GroupRow, _Gathered
-from logeion.actors.node.monitor.offset_samples import Offsets
+from logeion.actors.node.monitor.groups_api import VIEWS_MAX, Listed, _Gathered
+from logeion.actors.node.monitor.verdicts import Offsets
 from logeion.actors.runtime.cluster.permissions import DESCRIBE, EVERYTHING, GROUP, Access, Permissions
 from logeion.actors.settings.sections import AclsSection
 from logeion.console import http_client, tokens
@@ -23,11 +23,11 @@ from tests.harness.polling import until
 
 def test_rows_are_kept_for_some_callers_until_the_image_changes() -> None:
     image = MetadataImage()
-    gathered = _Gathered(Offsets(groups=[m.GroupPositions("billing", 0, {}, False)], all_groups=True, logs={}), 0)
+    gathered = _Gathered(Offsets(groups=[m.GroupPositions("billing", 0, {}, False)], all_groups=True, logs={}))
     access = Access(AclsSection(enabled=True), image.security, time.monotonic)
     acl = Acl(GROUP, PatternType.LITERAL, "billing", "User:ada", "*", DESCRIBE, Permission.ALLOW)
 
-    async def rows_of(user: str) -> list[GroupRow]:
+    async def rows_of(user: str) -> list[Listed]:
         access.follow(image.security)
         return await gathered.rows(image, Permissions(access, f"User:{user}", "127.0.0.1"))
 

@@ -245,6 +245,14 @@ READS = {
         lambda port, name: {where.topic for where in port.admin.group_offsets(name)},
         GROUPS,
     ),
+    "/api/progress": Read(
+        "name={}",
+        lambda answer: {row["topic"] for row in answer["rows"][0]["partitions"]},
+        lambda port, name: {where.topic for where in port.admin.group_offsets(name)},
+        GROUPS,
+    ),
+    # These groups have no problem. tests/progress/test_incidents.py has the findings of a restricted user.
+    "/api/attention": Read("match=-group", lambda answer: answer["rows"], lambda port, _: []),
     "/api/queues": Read("", _topics_of_rows, lambda port, _: topics_by(port.admin.queue_backlog, QUEUES)),
     "/api/queue": Read(
         "name={}",

@@ -50,6 +50,7 @@ def test_a_full_disk_is_unhealthy_before_any_producer_has_tried(cluster, run):
     cluster.inject("disk-full", cluster.leader("full"))
     eventually(lambda: stalled(run).get("full-0") == "KAFKA_STORAGE_ERROR", lambda: stalled(run))
     eventually(lambda: "full-0" in shown(cluster), lambda: shown(cluster))
+    eventually(lambda: f"! The disk of node {cluster.leader('full')} is full" in run("top --once"), "the finding")
     run("chaos heal")
     run("cluster health --wait 40")
 

@@ -17,13 +17,12 @@ OVERVIEW = {
 }
 
 
-def shown(top, second, written, groups=()):
+def shown(top, second, written, groups=(), overview=OVERVIEW, attention=None):
     topics = [
         {"name": name, "written": end, "size": 0, "problem": "", "internal": False} for name, end in written.items()
     ]
-    lagging = [{"name": name, "members": 1, "committed": at, "lag": lag} for name, at, lag in groups]
-    answers = ({"rows": rows, "total": len(rows), "at_ms": second * 1000} for rows in (topics, lagging))
-    picture = top.picture(OVERVIEW, *answers, Tree(chaos=False, nodes=[], faults=[]))
+    answers = ({"rows": rows, "total": len(rows), "at_ms": second * 1000} for rows in (topics, groups))
+    picture = top.picture(overview, *answers, Tree(chaos=False, nodes=[], faults=[]), attention=attention)
     return "\n".join(" ".join(line.plain.split()) for line in picture(80, 20))
 
 
@@ -40,11 +39,22 @@ def test_a_silent_leader_or_a_topic_that_begins_anew_gives_no_rate():
     assert rates == ["-", "-", "-", "-", "2"]
 
 
-def test_a_group_is_stuck_if_it_has_lagged_for_long_without_a_commit():
-    top = Top()
-    for second in range(16):
-        text = shown(top, second, {}, [("hung", 4, 9), ("slow", second // 5, 9), ("woken", 4, int(second > 12))])
-        assert re.findall(r"(\w+) .* stuck", text) == (["hung"] if second == 15 else [])
+def test_the_first_picture_has_the_nodes_verdict_and_an_older_node_gives_none():
+    older = {"name": "older", "members": 1, "lag": 9}
+    hung = older | {"name": "hung", "progress": "stuck", "standstill_ms": 240_000, "lag_ms": 250_000}
+    text = shown(Top(), 0, {}, [hung, older])
+    assert "hung 1 9 4 min stuck for 4 min" in text and "older 1 9 - █" in text
+
+
+def test_findings_come_first_stay_text_and_leave_room_for_the_rest():
+    name = "-x\x1b[2J; rm"
+    row = {"kind": "stuck", "level": "error", "name": name, "title": name, "detail": name * 20}
+    rows = [row | {"command": ["group", "describe", "--", name]}] * 30
+    full = OVERVIEW | {"nodes": [{"node": 2, "state": "running", "disk_full": True}]}
+    text = shown(Top(["-b", "h:1"]), 0, {"t": 1}, overview=full, attention={"rows": rows, "total": 40})
+    assert text.startswith("NEEDS ATTENTION (5 of 41)\n! The disk of node 2 is full\nnext: logeion cluster health -b")
+    assert "next: logeion group describe -b h:1 -- '-x\\x1b[2J; rm'" in text and "\x1b" not in text
+    assert "TOPIC" in text and text.count("\n") < 20
 
 
 def test_a_queue_is_marked_without_workers_and_when_its_dead_letters_are_held():

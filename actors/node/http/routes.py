@@ -9,6 +9,7 @@ from logeion.console.access import Guard
 from logeion.console.app import console
 from logeion.console.steering_routes import steering_routes
 
+from ..monitor.attention_api import AttentionApi
 from ..monitor.cluster_api import ClusterApi
 from ..monitor.groups_api import GroupsApi
 from ..monitor.jobs_api import JobsApi
@@ -35,6 +36,7 @@ def application(node: NodeView, guard: Guard) -> Starlette:
     schemas = SchemasApi(monitor.peers, node.config)
     routes = [*files.ROUTES, *cluster.routes, *RecordsApi(monitor, schemas, users).routes, *schemas.routes]
     routes += GroupsApi(monitor, cluster.logs, users).routes
+    routes += AttentionApi(monitor, users).routes
     routes += QueuesApi(monitor, users).routes
     routes += ProducersApi(monitor, users).routes
     routes += JobsApi(monitor, users).routes

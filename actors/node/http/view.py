@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
+from logeion.console.time_slices import mapped
 from logeion.console.view import ActorRow, ClusterRow, Metric
+from logeion.wire.receipts import is_receipt
 
 from ...lanes.lane import LaneError
 from ...messages import DescribeQuorum, QuorumDescribed
@@ -14,9 +16,10 @@ from ..machine.figures import cluster_metrics, cluster_row, node_metrics
 from ..machine.machine import NodeMachine
 from ..machine.readiness import voter_lag
 from ..monitor.mirror_figures import describe_all, mirror_metrics
-from ..monitor.offset_samples import offset_metrics, queue_metrics
+from ..monitor.offset_samples import offset_metrics, progress_metrics, queue_metrics
 from ..monitor.service import Monitor
 from ..monitor.tier_figures import gather_tiers, tier_metrics
+from ..monitor.verdicts import judge_group
 from ..repair.service import Repairs
 
 # Long enough for an election, and shorter than the timeout of the generated probe.
@@ -78,5 +81,7 @@ class NodeView:
             gather_tiers(self.monitor.peers),
         )
         image = self._state.image
-        found = offset_metrics(image, offsets) + queue_metrics(image, backlogs)
+        groups = (group for group in offsets.select_detailed() if not is_receipt(group.group))
+        verdicts = await mapped(lambda group: (group.group, judge_group(image, offsets, group)), groups)
+        found = offset_metrics(image, offsets) + progress_metrics(verdicts) + queue_metrics(image, backlogs)
         return found + mirror_metrics(mirrors) + tier_metrics(image, tiers)

@@ -239,6 +239,11 @@ class Chronicle:
         text = f"the replica of {name} on node {self._node} {text}"
         self._note(level, f"replica.{kind}", text, topic=topic, partition=int(partition))
 
+    def on_offsets_missed(self, loss: m.OffsetsMissed) -> None:
+        """Retention or a trim has deleted records that a consumer group had not read."""
+        text = f"group {loss.group!r} has lost {loss.count:,} unread offsets of {loss.topic} to retention or a trim"
+        self._note("warning", "group.deleted_unread", text, group=loss.group, topic=loss.topic, offsets=loss.count)
+
     def on_jobs_deleted(self, loss: m.JobsDeleted) -> None:
         """Retention or a trim has deleted unfinished jobs of a queue."""
         text = f"queue {loss.group!r} has lost {loss.offsets:,} unfinished offsets of {loss.topic}-{loss.partition}"

@@ -198,6 +198,7 @@ def _with_clients(node: dict[str, Any], answers: dict[int, m.LogsDescribed | Non
     answer = answers.get(node["node"])
     if answer is None and node["node"] in answers and node["state"] == "running":
         node["state"] = "unreachable"
+    node["disk_full"] = answer.disk_full if answer and figures else None
     traffic = answer.traffic.get("") if answer and figures else None
     node["connections"] = sum(answer.connections.values()) if answer and traffic else None
     return node | {name: traffic and getattr(traffic, name) for name in ("records_in", "bytes_in", "bytes_out")}

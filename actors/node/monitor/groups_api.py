@@ -1,15 +1,18 @@
-"""``/api/groups`` and ``/api/group``. The group indexes answer, so looking at a group starts no Coordinator."""
+"""``/api/groups``, ``/api/group`` and ``/api/progress``. The group indexes answer, so no Coordinator starts."""
 
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
+from collections import Counter
 from functools import partial
-from typing import Any
+from operator import attrgetter
 
 import msgspec
+from msgspec.structs import asdict, replace
 
 from logeion.console.access import Need
+from logeion.console.attention import examine_group
+from logeion.console.progress import GroupVerdicts, Member, State, Totals, Verdict, add_up
 from logeion.console.routes import Call, HttpError, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 from logeion.wire.receipts import is_receipt
@@ -17,18 +20,17 @@ from logeion.wire.receipts import is_receipt
 from ... import messages as m
 from ...lanes.lane import LaneError
 from ...metadata.image import Key, MetadataImage
-from ...rules.consumer_protocol import read_assignment
+from ...rules.consumer_protocol import read_assigned_topics
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket, partition_of
-from ...runtime.cluster.permissions import DESCRIBE, GROUP, TOPIC, Permissions
-from .offset_samples import Offsets, lag
-from .queries import Listing, Named
+from ...runtime.cluster.permissions import CLUSTER, DESCRIBE, GROUP, TOPIC, Permissions
+from .attention_api import finding_row
+from .queries import Listing, Named, Query
 from .service import Monitor
 from .user_rights import UserRights
+from .verdicts import Offsets, judge_group, restrict_verdicts
 
 INDEX_S = 2.0
-# A client chooses the bytes of an assignment. Node reads no longer one.
-ASSIGNMENT_MAX = 100_000
-# The rows of so many callers with different rights are kept.
+# The number of callers with different rights whose rows are kept.
 VIEWS_MAX = 8
 
 
@@ -46,37 +48,55 @@ class GroupRow(msgspec.Struct, frozen=True, gc=False):
     # The largest lag in one partition.
     worst: int | None
     hidden: bool = False
+    progress: State = "unknown"
+    lag_ms: int | None = None
+    deleted_unread: int | None = None
+    standstill_ms: int = 0
 
 
 class GroupsQuery(Listing, frozen=True):
-    """With ``topic``, only the groups that have committed offsets in that topic."""
+    """With ``topic``, only the groups that have committed offsets or members in that topic."""
 
     topic: str = ""
+
+
+class ProgressQuery(Query, frozen=True):
+    """One group, or all that have all figures."""
+
+    name: str | None = None
+
+
+class Listed(msgspec.Struct, frozen=True, gc=False):
+    """What sorting and filtering need of a group. Only the groups of one page get a whole row."""
+
+    order: tuple[bool, bool, bool, int, str]
+    name: str
+    topics: list[str]
+    group: m.GroupPositions
 
 
 class _Gathered:
     """The offsets of one moment, and the rows that callers have asked for."""
 
-    def __init__(self, offsets: Offsets, at_ms: int) -> None:
+    def __init__(self, offsets: Offsets) -> None:
         self.offsets: Offsets = offsets
-        self.at_ms: int = at_ms
-        self._views: dict[tuple[Permissions, int], list[GroupRow]] = {}
+        self._views: dict[tuple[Permissions, int], list[Listed]] = {}
         self._building = asyncio.Lock()
 
-    async def rows(self, image: MetadataImage, rights: Permissions) -> list[GroupRow]:
+    async def rows(self, image: MetadataImage, rights: Permissions) -> list[Listed]:
         """The rows that these rights show, built once. A change of the image, as of an ACL, counts at once."""
         key = (rights, 0 if rights.access is None else image.version)
         async with self._building:
             if key not in self._views:
-                rows = await mapped(partial(_group_row, image, self.offsets.logs, rights=rights), self.offsets.groups)
-                self._views[key] = sorted(filter(None, rows), key=_by_lag)
+                rows = await mapped(partial(_list_group, image, self.offsets, rights=rights), self.offsets.groups)
+                self._views[key] = sorted(filter(None, rows), key=attrgetter("order"))
                 if len(self._views) > VIEWS_MAX:
                     del self._views[next(iter(self._views))]
             return self._views[key]
 
 
 class GroupsApi:
-    """The two routes. The largest lag comes first."""
+    """The routes. Standstills come first, and then the largest lag."""
 
     def __init__(self, monitor: Monitor, logs: Recent[tuple[dict[Key, m.LogEnds], int]], users: UserRights) -> None:
         self._users = users
@@ -86,128 +106,153 @@ class GroupsApi:
         self.routes: list[Route] = [
             Route("/api/groups", Need.READ, self._groups, for_users=True),
             Route("/api/group", Need.READ, self._group, for_users=True),
+            Route("/api/progress", Need.READ, self._list_verdicts, for_users=True),
         ]
 
     async def _gather(self) -> _Gathered:
-        at_ms = self._monitor.peers.system.now_ms()
-        return _Gathered(await self._monitor.offsets.gather(), at_ms)
+        return _Gathered(await self._monitor.offsets.gather())
 
     async def _groups(self, call: Call) -> object:
         query = call.query(GroupsQuery)
         gathered = await self._gathered.get()
-        rows = await gathered.rows(self._monitor.node_state.image, self._users.of(call))
+        image, rights = self._monitor.node_state.image, self._users.of(call)
+        rows = await gathered.rows(image, rights)
         await next_turn()
         match, topic = query.match.lower(), query.topic
         if match or topic:
             rows = [row for row in rows if match in row.name.lower() and (not topic or topic in row.topics)]
-        return {**query.page(rows), "complete": gathered.offsets.all_groups, "at_ms": gathered.at_ms}
+        offsets = gathered.offsets
+        left_out = offsets.left_out if rights.allows(DESCRIBE, CLUSTER) else None
+        shown = rows[query.skip : query.skip + query.limit]
+        page = {
+            "total": len(rows),
+            "rows": await mapped(lambda row: _group_row(image, offsets, row.group, rights), shown),
+        }
+        return {**page, "complete": offsets.all_groups, "left_out": left_out, "at_ms": offsets.at_ms}
 
-    async def _ask_index(self, group: str) -> tuple[m.GroupDescribed, m.OffsetsFetched]:
-        topic, peers = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers
-        if topic is not None and topic.partitions:
-            state = topic.partitions[partition_of(group, len(topic.partitions))]
-            index = (state.leader, index_socket(state.topic_id, state.partition))
-            try:
-                described = await peers.ask(*index, m.DescribeGroup(group=group), m.GroupDescribed, INDEX_S)
-                if not described.code:
-                    return described, await peers.ask(*index, m.FetchOffsets(group=group), m.OffsetsFetched, INDEX_S)
-            except LaneError as error:
-                raise HttpError(503, f"the group cannot be read now: {error}") from error
-        raise HttpError(404, f"there is no group {group}")
+    async def _gather_group(self, name: str) -> tuple[m.GroupDescribed, Offsets]:
+        """The group's description, and offsets that hold only this group. Raises ``HttpError``."""
+        topic, ask = self._monitor.node_state.image.topic(OFFSETS_TOPIC), self._monitor.peers.ask
+        if topic is None or not topic.partitions:
+            raise HttpError(404, f"there is no group {name}")
+        state = topic.partitions[partition_of(name, len(topic.partitions))]
+        index = (state.leader, index_socket(state.topic_id, state.partition))
+        try:
+            described = await ask(*index, m.DescribeGroup(group=name), m.GroupDescribed, INDEX_S)
+            if described.code:
+                raise HttpError(404, f"there is no group {name}")
+            fetched = await ask(*index, m.FetchOffsets(group=name), m.OffsetsFetched, INDEX_S)
+            listed = await ask(*index, m.ListPositions(only=name), m.PositionsListed, INDEX_S)
+        except LaneError as error:
+            raise HttpError(503, f"the group cannot be read now: {error}") from error
+        # The index of an older release ignores ``only``, and lists no members.
+        group = next((group for group in listed.groups if group.group == name), m.GroupPositions(name, 0, {}))
+        topics: dict[str, list[tuple[int, int]]] = {}
+        for offset in fetched.offsets:
+            topics.setdefault(offset.topic_id, []).append((offset.partition, offset.offset))
+        assignees = []
+        for member in described.members:
+            await next_turn()
+            assignees.append(_make_assignee(described, member))
+        if not any(assignee.topics for assignee in assignees):
+            assignees = group.assignees
+        group = replace(group, members=len(described.members), topics=topics, assignees=assignees)
+        logs, at_ms = await self._logs.get()
+        return described, await self._monitor.offsets.details.complete(Offsets(logs=logs, groups=[group], at_ms=at_ms))
 
     async def _group(self, call: Call) -> object:
         query = call.query(Named)
         rights = self._users.need(call, DESCRIBE, GROUP, query.name)
-        group, fetched = await self._ask_index(query.name)
-        logs, at_ms = await self._logs.get()
-        image = self._monitor.node_state.image
-        owners: dict[tuple[str, int], m.DescribedMember] = {}
-        members = []
-        for member in group.members:
-            await next_turn()
-            owned = _owned(image, group, member)
-            owners.update(dict.fromkeys(owned, member))
-            members.append({**_member(member), "partitions": len(owned)})
-        members_hidden = not all(rights.allows(DESCRIBE, TOPIC, topic) for topic in {topic for topic, _ in owners})
-        read = {offset.topic for offset in fetched.offsets if offset.offset >= 0}
-        hidden = members_hidden or any(image.topic(name) and not rights.allows(DESCRIBE, TOPIC, name) for name in read)
-        if members_hidden:
-            # The Kafka port describes the members only to a user who may describe all their topics.
-            owners, members = {}, []
-        committed = {
-            (offset.topic, offset.partition): offset.offset
-            for offset in fetched.offsets
-            if offset.offset >= 0 and rights.allows(DESCRIBE, TOPIC, offset.topic)
-        }
-
-        def row(key: tuple[str, int]) -> dict[str, Any]:
-            topic, offset = image.topic(key[0]), committed.get(key)
-            log = logs.get((topic.topic_id, key[1])) if topic else None
-            return {
-                "topic": key[0],
-                "partition": key[1],
-                "committed": offset,
-                "end": log and log.end,
-                "lag": None if log is None or offset is None else lag(log, offset),
-                "member": _member(owners[key]) if key in owners else None,
-            }
-
-        rows = await mapped(row, sorted(committed.keys() | owners.keys()))
-        rows.sort(key=lambda row: -(row["lag"] or 0))
-        lags = [row["lag"] for row in rows if row["committed"] is not None]
+        described, offsets = await self._gather_group(query.name)
+        group, image = offsets.groups[0], self._monitor.node_state.image
+        verdicts, hidden, members_hidden = restrict_verdicts(judge_group(image, offsets, group), rights)
+        findings = list(map(finding_row, examine_group(query.name, verdicts, group.absent_ms, described=True)))
+        owned = Counter(row.member.id for row in verdicts if row.member)
+        members = [] if members_hidden else list(map(_make_member, described.members))
+        verdicts.sort(key=lambda row: (not row.standstill_ms, -(row.lag or 0)))
         return {
-            **query.page(rows),
+            **query.page(await mapped(_partition_row, verdicts)),
+            **asdict(Totals() if hidden else add_up(verdicts)),
             "name": query.name,
-            "state": group.state,
-            "type": group.group_type,
-            "members": members,
+            "state": described.state,
+            "type": described.group_type,
+            "members": [{**asdict(member), "partitions": owned[member.id]} for member in members],
             "member_count": None if members_hidden else len(members),
             "hidden": hidden,
             "may": self._users.on_group(call, query.name),
-            "committed": None if hidden else sum(committed.values()),
-            "lag": None if hidden or None in lags else sum(lags),
-            "at_ms": at_ms,
+            "committed": None if hidden else sum(row.committed or 0 for row in verdicts),
+            "attention": findings,
+            "at_ms": offsets.at_ms,
         }
 
+    async def _list_verdicts(self, call: Call) -> object:
+        name, rights = call.query(ProgressQuery).name, self._users.of(call)
+        if name is None:
+            offsets = (await self._gathered.get()).offsets
+        else:
+            self._users.need(call, DESCRIBE, GROUP, name)
+            _, offsets = await self._gather_group(name)
 
-def _group_row(
-    image: MetadataImage, logs: dict[Key, m.LogEnds], group: m.GroupPositions, rights: Permissions
-) -> GroupRow | None:
-    """The group as far as the rights show it; None if they hide it."""
-    if not rights.allows(DESCRIBE, GROUP, group.group):
+        def make_row(group: m.GroupPositions) -> GroupVerdicts | None:
+            if not rights.allows(DESCRIBE, GROUP, group.group):
+                return None
+            visible = restrict_verdicts(judge_group(self._monitor.node_state.image, offsets, group), rights)
+            return GroupVerdicts(group.group, visible.verdicts, group.absent_ms)
+
+        return {"rows": list(filter(None, await mapped(make_row, offsets.select_detailed())))}
+
+
+def _list_group(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> Listed | None:
+    """The group's place in the list; None if the rights hide it. Most groups are unused, and need no verdict here."""
+    name = group.group
+    if not rights.allows(DESCRIBE, GROUP, name):
         return None
-    names, committed, lags, known = [], 0, [0], True
-    hidden = False
+    if group.members or any(entry[2].attempts for entry in group.histories) or is_receipt(name):
+        row = _group_row(image, offsets, group, rights)
+        return Listed(
+            (row.hidden, not row.standstill_ms, row.lag is not None, -(row.lag or 0), name), name, row.topics, group
+        )
+    topics, lag, hidden, known = [], 0, False, True
     for topic_id, positions in group.topics.items():
-        if topic_id not in image.topics:
+        if (topic := image.topics.get(topic_id)) is None:
             continue
-        if not rights.allows(DESCRIBE, TOPIC, image.topics[topic_id].name):
+        if not rights.allows(DESCRIBE, TOPIC, topic.name):
             hidden = True
             continue
-        names.append(image.topics[topic_id].name)
+        topics.append(topic.name)
         for partition, offset in positions:
-            log = logs.get((topic_id, partition))
-            committed += offset
-            lags.append(lag(log, offset) if log else 0)
-            known = known and log is not None
+            if log := offsets.logs.get((topic_id, partition)):
+                lag += log.bounds.lag(offset)
+            else:
+                known = False
+    known = known and not hidden
+    return Listed((hidden, True, known, -lag if known else 0, name), name, topics, group)
+
+
+def _group_row(image: MetadataImage, offsets: Offsets, group: m.GroupPositions, rights: Permissions) -> GroupRow:
+    """The group as far as the rights show it."""
+    verdicts, hidden, _ = restrict_verdicts(judge_group(image, offsets, group), rights)
+    names = sorted({row.topic for row in verdicts})
     if hidden:
         return GroupRow(group.group, None, names, None, None, None, hidden=True)
+    committed = sum(row.committed or 0 for row in verdicts)
     if is_receipt(group.group):
-        lags = [0]
-    return GroupRow(group.group, group.members, names, committed, sum(lags) if known else None, max(lags))
+        verdicts = []
+    worst = max((row.lag or 0 for row in verdicts), default=0)
+    return GroupRow(group.group, group.members, names, committed, worst=worst, **asdict(add_up(verdicts)))
 
 
-def _by_lag(row: GroupRow) -> tuple[bool, bool, int, str]:
-    return row.hidden, row.lag is not None, -(row.lag or 0), row.name
+def _partition_row(verdict: Verdict) -> dict[str, object]:
+    row = asdict(verdict)
+    del row["history"]
+    return row
 
 
-def _member(member: m.DescribedMember) -> dict[str, object]:
-    return {"id": member.member_id, "client_id": member.client_id, "host": member.client_host.lstrip("/")}
+def _make_member(member: m.DescribedMember) -> Member:
+    return Member(member.member_id, member.client_id, member.client_host.lstrip("/"))
 
 
-def _owned(image: MetadataImage, group: m.GroupDescribed, member: m.DescribedMember) -> list[tuple[str, int]]:
-    if group.protocol_type == "consumer" and 0 < len(member.assignment) <= ASSIGNMENT_MAX:
-        with suppress(ValueError):
-            return read_assignment(member.assignment).partitions
-    known = [topic for topic in member.owned if topic.topic_id in image.topics]
-    return [(image.topics[topic.topic_id].name, number) for topic in known for number in topic.partitions]
+def _make_assignee(group: m.GroupDescribed, member: m.DescribedMember) -> m.Assignee:
+    if group.protocol_type == "consumer" and member.assignment:
+        return m.Assignee(_make_member(member), read_assigned_topics(member.assignment), by_name=True)
+    return m.Assignee(_make_member(member), {topic.topic_id: topic.partitions for topic in member.owned})

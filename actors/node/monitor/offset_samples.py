@@ -5,23 +5,17 @@ A large cluster has many groups: samples are made while the page is written, not
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
 from logeion.console.metrics import labelled, of_partition, quoted
+from logeion.console.progress import Verdict
 from logeion.console.view import Metric, Sample
 
-from ...messages import GroupPositions, LogEnds, QueueEntry
+from ...messages import QueueEntry
 from ...metadata.image import MetadataImage
-
-
-class Offsets(msgspec.Struct, kw_only=True):
-    """The gathered offsets: logs by (topic id, partition), and groups. Unanswered parts are missing."""
-
-    logs: dict[tuple[str, int], LogEnds] = {}
-    groups: list[GroupPositions] = []
-    all_groups: bool = True
+from .verdicts import Offsets
 
 
 class Backlogs(msgspec.Struct, kw_only=True):
@@ -30,11 +24,6 @@ class Backlogs(msgspec.Struct, kw_only=True):
     entries: list[QueueEntry] = []
     members: dict[str, int] = {}
     complete: bool = True
-
-
-def lag(log: LogEnds, position: int) -> int:
-    """How many records a group still has to read. Deleted records do not count, nor do ``trailing`` offsets."""
-    return max(0, log.end - log.trailing - max(position, log.start))
 
 
 def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
@@ -61,7 +50,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
             for partition, offset in found:
                 log = logs.get((topic_id, partition))
                 if log is not None:
-                    yield f'{{{labels},partition="{partition}"}}', lag(log, offset)
+                    yield f'{{{labels},partition="{partition}"}}', log.bounds.lag(offset)
 
     def position_sums() -> Iterator[Sample]:
         for labels, _, found in topics():
@@ -70,7 +59,7 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
     def lag_sums() -> Iterator[Sample]:
         for labels, topic_id, found in topics():
             if all((topic_id, partition) in logs for partition, _ in found):
-                total = sum(lag(logs[topic_id, partition], offset) for partition, offset in found)
+                total = sum(logs[topic_id, partition].bounds.lag(offset) for partition, offset in found)
                 yield f"{{{labels}}}", total
 
     def members() -> Iterator[Sample]:
@@ -88,6 +77,45 @@ def offset_metrics(image: MetadataImage, offsets: Offsets) -> list[Metric]:
         labelled(f"{group}_lag", lags()),
         labelled(f"{group}_lag_sum", lag_sums()),
         labelled(f"{group}_members", members()),
+    ]
+
+
+def progress_metrics(groups: Sequence[tuple[str, list[Verdict]]]) -> list[Metric]:
+    """The metrics of these groups' verdicts. A figure that is unknown, or that names no problem, is left out."""
+
+    def label_rows() -> Iterator[tuple[str, Verdict]]:
+        for group, verdicts in groups:
+            name = quoted(group)
+            for row in verdicts:
+                yield f'consumergroup={name},topic="{row.topic}",partition="{row.partition}"', row
+
+    def make_metric(name: str, read: Callable[[Verdict], float | None]) -> Metric:
+        samples = ((f"{{{labels}}}", value) for labels, row in label_rows() if (value := read(row)) is not None)
+        return labelled(f"logeion_consumergroup_{name}", samples)
+
+    def read_standstill(row: Verdict, *, blocked: bool) -> float | None:
+        counts = row.lag and row.history.at_transaction == blocked and not (blocked and row.progress == "no_consumer")
+        return row.history.assigned_ms / 1000 or None if counts else None
+
+    def read_attempts(row: Verdict) -> int | None:
+        return row.history.attempts if row.lag and row.history.attempts > 1 and not row.history.at_transaction else None
+
+    states = ((f'{{{labels},state="{row.progress}"}}', 1) for labels, row in label_rows())
+    assigned: Iterator[Sample] = (
+        ({"consumergroup": group, "topic": topic}, 1)
+        for group, verdicts in groups
+        for topic in {row.topic for row in verdicts if row.member and not row.member.is_command}
+    )
+    return [
+        labelled("logeion_consumergroup_state", states),
+        labelled("logeion_consumergroup_assigned", assigned),
+        make_metric("lag_records", lambda row: row.lag),
+        make_metric("lag_seconds", lambda row: None if row.lag_ms is None else row.lag_ms / 1000),
+        make_metric("standstill_seconds", lambda row: read_standstill(row, blocked=False)),
+        make_metric("standstill_attempts", read_attempts),
+        make_metric("blocked_seconds", lambda row: read_standstill(row, blocked=True)),
+        make_metric("deleted_unread_offsets", lambda row: row.deleted_unread or None),
+        make_metric("missed_offsets", lambda row: row.history.missed or None),
     ]
 
 

@@ -1,4 +1,4 @@
-"""The offsets of the whole cluster, gathered only when an HTTP client asks for them.
+"""The offsets of the whole cluster, gathered when an HTTP client or a group index asks for them.
 
 This host's workers report where their logs begin and end; the Nodes of other hosts report the logs led there. The
 group index of each offsets partition, on any host, reports the groups' committed offsets.
@@ -11,6 +11,8 @@ from collections import Counter
 from collections.abc import Mapping
 from contextlib import suppress
 
+from msgspec.structs import replace
+
 from logeion.console.producers import merge_producers
 from logeion.console.shapes import ProducerList
 from logeion.console.time_slices import Recent
@@ -21,8 +23,10 @@ from ...lanes.lane import Lane, LaneError
 from ...metadata.image import Key, PartitionChanged
 from ...rules.offsets_topic import OFFSETS_TOPIC, index_socket
 from ...rules.queues_topic import QUEUES_TOPIC, store_socket
-from .offset_samples import Backlogs, Offsets
+from .lag_details import LagDetails
+from .offset_samples import Backlogs
 from .peers import Peers
+from .verdicts import Offsets
 
 # Later answers are left out: Prometheus waits 10 s for the whole page.
 POSITIONS_S, LOGS_S = 4.0, 2.0
@@ -40,6 +44,8 @@ class OffsetsGathering(Component):
         self._gathering: asyncio.Future[tuple[Offsets]] | None = None
         self._unable: set[Key] = set()
         self.stalled: Recent[list[Key]] = Recent(self._find_stalled)
+        self._disk_full = False
+        self.details: LagDetails = LagDetails(peers, self._ask_node)
 
     async def gather(self) -> Offsets:
         """The offsets that arrive in time. Concurrent callers share one gathering."""
@@ -54,14 +60,26 @@ class OffsetsGathering(Component):
 
     async def _gather(self) -> Offsets:
         # Positions first: a log never ends before a position that was committed earlier.
-        groups, whole = await self._groups()
-        return Offsets(groups=[group for group in groups if not group.share], all_groups=whole, logs=await self.logs())
+        offsets = await self._list_groups(m.ListPositions())
+        return await self._add_logs(offsets, None)
 
-    async def _groups(self) -> tuple[list[m.GroupPositions], bool]:
-        """The groups that arrive in time, and whether these are all."""
-        topic, groups = self._peers.image().topic(OFFSETS_TOPIC), list[m.GroupPositions]()
+    async def gather_watched(self) -> Offsets:
+        """Only the groups that may need attention, and their logs."""
+        offsets, image = await self._list_groups(m.ListPositions(watched=True)), self._peers.image()
+        topics = {entry[0] for group in offsets.groups for entry in group.histories}
+        return await self._add_logs(offsets, list(topics.intersection(image.topics)))
+
+    async def _add_logs(self, offsets: Offsets, topics: list[str] | None) -> Offsets:
+        offsets.groups = [group for group in offsets.groups if not group.share]
+        offsets.logs = await self.logs(topics)
+        return await self.details.complete(offsets)
+
+    async def _list_groups(self, request: m.ListPositions) -> Offsets:
+        """The groups that arrive in time."""
+        topic, found = self._peers.image().topic(OFFSETS_TOPIC), Offsets(at_ms=self._peers.system.now_ms())
         partitions = topic.partitions.values() if topic else ()
-        return groups, all(await asyncio.gather(*(self._positions(partition, groups) for partition in partitions)))
+        found.all_groups = all(await asyncio.gather(*(self._positions(state, request, found) for state in partitions)))
+        return found
 
     async def backlogs(self) -> Backlogs:
         """The figures of share groups that arrive in time. A cluster without share groups is asked nothing."""
@@ -73,32 +91,33 @@ class OffsetsGathering(Component):
             store = store_socket(state.topic_id, state.partition)
             return await self._peers.try_ask(state.leader, store, m.DescribeQueues(), m.QueuesDescribed, POSITIONS_S)
 
-        (groups, whole), stores = await asyncio.gather(
-            self._groups(), asyncio.gather(*map(ask, topic.partitions.values()))
+        listed, stores = await asyncio.gather(
+            self._list_groups(m.ListPositions()), asyncio.gather(*map(ask, topic.partitions.values()))
         )
         return Backlogs(
             entries=[entry for store in stores if store for entry in store.entries],
-            members={group.group: group.members for group in groups if group.share},
-            complete=whole and None not in stores,
+            members={group.group: group.members for group in listed.groups if group.share},
+            complete=listed.all_groups and None not in stores,
         )
 
-    async def _positions(self, state: PartitionChanged, groups: list[m.GroupPositions]) -> bool:
+    async def _positions(self, state: PartitionChanged, request: m.ListPositions, found: Offsets) -> bool:
         """Add what the groups of one offsets partition have committed; returns whether all of it came."""
         name, after = index_socket(state.topic_id, state.partition), None
         with suppress(LaneError, TimeoutError):
             async with asyncio.timeout(POSITIONS_S):
                 while True:
-                    question = m.ListPositions(after=after)
+                    question = replace(request, after=after)
                     page = await self._peers.ask(state.leader, name, question, m.PositionsListed, POSITIONS_S)
-                    groups += page.groups
+                    found.groups += page.groups
+                    found.left_out += page.left_out
                     if not page.more:
                         return True
                     after = page.groups[-1].group
         return False
 
-    async def logs(self) -> dict[Key, m.LogEnds]:
-        """The logs of all leaders that answer."""
-        answers = await self.nodes(m.DescribeLogs(), LOGS_S)
+    async def logs(self, topics: list[str] | None = None) -> dict[Key, m.LogEnds]:
+        """The logs of all leaders that answer; with ``topics`` at least those of the topics with these ids."""
+        answers = {} if topics == [] else await self.nodes(m.DescribeLogs(topics=topics), LOGS_S)
         return {(log.topic_id, log.partition): log for answer in answers.values() if answer for log in answer.logs}
 
     async def nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
@@ -107,6 +126,11 @@ class OffsetsGathering(Component):
         asked = [self._peers.try_ask(node, "node", question, m.LogsDescribed, timeout_s) for node in others]
         answers = await asyncio.gather(self._here(question), *asked)
         return dict(zip([self._peers.node, *others], answers, strict=True))
+
+    async def _ask_node(self, node: int, request: m.DescribeLogs) -> m.LogsDescribed | None:
+        if node == self._peers.node:
+            return await self._here(request)
+        return await self._peers.try_ask(node, "node", request, m.LogsDescribed, LOGS_S / 2)
 
     async def processes(self, kind: str, question: m.DescribeLogs) -> dict[str, m.LogsDescribed]:
         """The answers of this host's workers or Gateways, by their ids."""
@@ -135,7 +159,10 @@ class OffsetsGathering(Component):
         workers = (await self.processes("worker", question)).values()
         closed = [actor for answer in workers for actor in answer.closed][:OPENED_MAX]
         opened = await asyncio.gather(*map(self._open, closed))
-        return m.LogsDescribed(logs=[*(log for answer in workers for log in answer.logs), *filter(None, opened)])
+        return m.LogsDescribed(
+            logs=[*(log for answer in workers for log in answer.logs), *filter(None, opened)],
+            timestamps=[entry for answer in workers for entry in answer.timestamps],
+        )
 
     async def _open(self, actor: str) -> m.LogEnds | None:
         """The figures of a leader that opens its log for this question."""
@@ -162,7 +189,11 @@ class OffsetsGathering(Component):
                 total.bytes_in += traffic.bytes_in
                 total.bytes_out += traffic.bytes_out
         return m.LogsDescribed(
-            logs=[], traffic={"": total} if answers else {}, connections=connections, stalled=stalled
+            logs=[],
+            traffic={"": total} if answers else {},
+            connections=connections,
+            stalled=stalled,
+            disk_full=self._disk_full,
         )
 
     async def _find_stalled(self) -> list[Key]:
@@ -173,6 +204,7 @@ class OffsetsGathering(Component):
             for partition in self._peers.image().partitions_of(node)
             if partition.leader == node
         }
+        self._disk_full = any(answer.disk_full for answer in workers.values())
         before, self._unable = self._unable, led.difference(*(answer.able for answer in workers.values()))
         return list(before & self._unable)
 

@@ -10,20 +10,15 @@ from logeion.console.routes import Call, Route
 from logeion.console.time_slices import Recent, mapped, next_turn
 
 from ... import messages as m
-from ...metadata.image import Key, PartitionChanged
-from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from ...metadata.image import Key
 from ...runtime.cluster.permissions import DESCRIBE, READ, TOPIC, TRANSACTIONAL_ID
 from ...settings.config import Config
 from .queries import Listing
 from .service import Monitor
 from .user_rights import UserRights
 
-COORDINATOR_S = 1.0
-# No further page is asked for once so many ids are known.
-IDS_MAX = 10_000
 # What Kafka adds to the longest timeout before it calls a transaction late.
 PADDING_MS = 300_000
-_OPEN = ("Ongoing", "Prepare")
 
 
 def late_ms(config: Config) -> int:
@@ -39,35 +34,8 @@ class TransactionsApi:
     ) -> None:
         self._users = users
         self._monitor, self._logs, self._late_ms = monitor, logs, late_ms
-        self._entries = Recent(self._ask_entries)
+        self._entries = monitor.offsets.details.transactions
         self.routes: list[Route] = [Route("/api/transactions", Need.READ, self._transactions, for_users=True)]
-
-    async def _ask_entries(self) -> tuple[list[m.TransactionEntry], bool]:
-        topic, entries = self._monitor.node_state.image.topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
-        whole = await asyncio.gather(
-            *(self._list(partition, entries) for partition in (topic.partitions.values() if topic else ()))
-        )
-        entries.sort(
-            key=lambda transaction: (
-                transaction.started_ms if transaction.state.startswith(_OPEN) else 2**63,
-                transaction.transactional_id,
-            )
-        )
-        return entries, all(whole)
-
-    async def _list(self, state: PartitionChanged, entries: list[m.TransactionEntry]) -> bool:
-        """Add the ids of one TransactionCoordinator; returns whether these are all."""
-        name, after = transactions_socket(state.topic_id, state.partition), ""
-        while len(entries) < IDS_MAX:
-            question = m.ListTransactions(after=after)
-            page = await self._monitor.peers.try_ask(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)
-            if page is None:
-                return False
-            entries += page.entries
-            if not page.more:
-                return True
-            after = page.entries[-1].transactional_id
-        return False
 
     async def _transactions(self, call: Call) -> object:
         query = call.query(Listing)

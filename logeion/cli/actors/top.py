@@ -8,7 +8,8 @@ from typing import Any
 import click
 
 from logeion.cli.actors.tree import jobs_of
-from logeion.cli.kit.common import connection_options
+from logeion.cli.kit.common import NOT_FOUND, CliError, connection_options
+from logeion.cli.kit.hints import cluster_options
 from logeion.cli.kit.steering import AnyNode
 from logeion.cli.kit.terminal import on_terminal
 from logeion.cli.kit.units import Duration
@@ -31,14 +32,22 @@ PAGE, MOST = 1000, 100
 @click.option("--once", is_flag=True, help="Print one picture and end.  [default without a terminal]")
 @connection_options
 def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None:
-    """Show the nodes, topics by rate, groups and queues by backlog, mirrors, programs, and restarts, until q.
+    """Show what needs attention, then nodes, topics, groups, queues, mirrors, programs and restarts, until q.
 
-    A group is marked as stuck after 15 seconds with lag and without progress.
+    A group is stuck once records have waited for 30 seconds in a partition whose member commits nothing new.
     """
     from logeion.cli.actors.top_lines import Top
     from logeion.cli.kit import screen
 
-    cluster, shown = AnyNode(bootstrap, timeout_s), Top()
+    cluster, shown = AnyNode(bootstrap, timeout_s), Top(cluster_options())
+
+    def fetch_attention() -> dict[str, Any] | None:
+        try:
+            return cluster.get("/api/attention", dict[str, Any], limit=MOST)
+        except CliError as error:
+            if error.exit_code != NOT_FOUND:
+                raise
+            return None  # the node is of an older release
 
     def fetch() -> screen.Picture:
         overview = cluster.get("/api/overview", dict[str, Any])
@@ -49,7 +58,14 @@ def top(interval_s: float, once: bool, bootstrap: str, timeout_s: float) -> None
         queues = cluster.get("/api/queues", dict[str, Any], limit=MOST) if overview.get("has_queues") else None
         mirrors = cluster.get("/api/mirrors", dict[str, Any], limit=MOST) if overview.get("has_mirrors") else None
         return shown.picture(
-            overview, topics, groups, cluster.get("/api/tree", Tree, limit=MOST), queues, jobs_of(cluster), mirrors
+            overview,
+            topics,
+            groups,
+            cluster.get("/api/tree", Tree, limit=MOST),
+            queues,
+            jobs_of(cluster),
+            mirrors,
+            fetch_attention(),
         )
 
     if on_terminal() and not once:

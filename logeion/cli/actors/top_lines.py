@@ -4,17 +4,20 @@ from __future__ import annotations
 
 import math
 from collections import deque
-from collections.abc import Sequence
-from functools import partial
+from collections.abc import Iterator, Sequence
 from itertools import pairwise
 from typing import Any, NamedTuple
 
+import msgspec
 from rich.text import Text
 
 from logeion.cli.actors.tree_lines import fault_lines, state_cell, trouble
 from logeion.cli.kit.common import count, size_text
+from logeion.cli.kit.findings import attention_lines
 from logeion.cli.kit.screen import Picture, cell, columns
+from logeion.console.attention import Finding
 from logeion.console.jobs import Figures, Job
+from logeion.console.progress import format_age, format_state
 from logeion.console.steering import NodeTree, Tree
 from logeion.wire.mirrors import COPYING, PAUSED, PROMOTED
 
@@ -22,8 +25,7 @@ Answer = dict[str, Any]
 
 BARS = "▁▂▃▄▅▆▇█"
 CHART, SAMPLES, ROWS_MAX = 16, 40, 100
-# Consumers commit every five seconds by default.
-STUCK_MS = 15_000
+_STYLES = {"caught_up": "green", "no_consumer": "yellow"}
 # A dead letter is written within moments, unless its topic is missing or refuses it.
 HELD_MS = 5_000
 
@@ -60,9 +62,13 @@ class Section(NamedTuple):
 
 
 class Top:
-    """Remembers the figures of the last pictures, and forgets those of names that are gone."""
+    """Remembers the figures of the last pictures, and forgets those of names that are gone.
 
-    def __init__(self) -> None:
+    ``options`` choose the cluster in the commands that the picture proposes.
+    """
+
+    def __init__(self, options: Sequence[str] = ()) -> None:
+        self._options = options
         self._series: dict[tuple[str, object], Series] = {}
         self._before = self._series
 
@@ -75,6 +81,7 @@ class Top:
         queues: Answer | None = None,
         jobs: Sequence[Job] = (),
         mirrors: Answer | None = None,
+        attention: Answer | None = None,
     ) -> Picture:
         """The next picture."""
         self._before, self._series = self._series, {}
@@ -83,17 +90,30 @@ class Top:
             self._node(row, overview["at_ms"], trees[row["node"]]) for row in overview["nodes"] if row["node"] in trees
         ]
         heads = ("NODE", "STATE", ">LEADS", ">CLIENTS", ">RECORDS/S", ">IN/S", ">OUT/S", ">MEMORY", ">RESTARTS")
-        lines = [_headline(overview, groups["total"]), *fault_lines(tree.faults), Text(), *columns(heads, nodes)]
+        findings = list(examine_cluster(overview))
+        total = len(findings) + (attention["total"] if attention else 0)
+        findings += msgspec.convert(attention["rows"], list[Finding]) if attention else ()
+        lines = [
+            _headline(overview, groups["total"], total > 0),
+            *fault_lines(tree.faults),
+            Text(),
+            *columns(heads, nodes),
+        ]
         lagging = [self._group(row, groups["at_ms"]) for row in groups["rows"]]
         sections = [
             self._topics(topics),
-            Section(("GROUP", ">MEMBERS", ">LAG", "", ""), lagging, groups["total"]),
+            Section(("GROUP", ">MEMBERS", ">LAG", ">AGE", "STATE", ""), lagging, groups["total"]),
             *([self._queues(queues)] if queues else []),
             *([self._mirrors(mirrors)] if mirrors else []),
             _jobs(jobs),
             _actors(tree),
         ]
-        return partial(_fitted, lines, [section for section in sections if section.rows])
+
+        def draw(width: int, height: int) -> list[Text]:
+            first = attention_lines(findings, total, self._options, width, height // 2)
+            return _fitted(first + lines, [section for section in sections if section.rows], width, height)
+
+        return draw
 
     def _noted(self, name: object, row: Answer, figure: str, at_ms: int) -> Series:
         series = self._series[figure, name] = self._before.get((figure, name)) or Series()
@@ -131,19 +151,18 @@ class Top:
         return Section(("TOPIC", ">SIZE", ">RECORDS/S", "", ""), rows, len(found))
 
     def _group(self, row: Answer, at_ms: int) -> list[Text]:
-        lag, committed = (self._noted(row["name"], row, key, at_ms) for key in ("lag", "committed"))
-        stuck = row["members"] and len(set(committed.within(STUCK_MS))) == 1 and all(lag.within(STUCK_MS))
-        remark = (
-            cell("stuck", "bold red")
-            if stuck
-            else cell("no members" if row["lag"] and not row["members"] else "", "yellow")
-        )
+        lag, state, age_ms = self._noted(row["name"], row, "lag", at_ms), row.get("progress", ""), row.get("lag_ms")
+        standstill_ms = row.get("standstill_ms", 0)
+        remark = cell(format_state(state, standstill_ms), "bold red" if standstill_ms else _STYLES.get(state, ""))
+        if deleted := row.get("deleted_unread"):
+            remark += cell(f", {deleted:,} deleted unread", "red")
         return [
             cell(row["name"]),
             _number(row["members"]),
             _number(row["lag"]),
-            _chart([sample for _, sample in lag.samples]),
+            cell(format_age(age_ms)) if age_ms else cell("-", "dim"),
             remark,
+            _chart([sample for _, sample in lag.samples]),
         ]
 
     def _queues(self, queues: Answer) -> Section:
@@ -172,15 +191,35 @@ class Top:
         return Section(("MIRROR", ">COPYING", ">LAG", "", ""), rows, len(rows))
 
 
-def _headline(overview: Answer, groups: int) -> Text:
-    facts = [
+def examine_cluster(overview: Answer) -> Iterator[Finding]:
+    """The problems of nodes and partitions."""
+    health = ["cluster", "health"]
+    for node in overview["nodes"]:
+        if node.get("disk_full"):
+            title, detail = f"The disk of node {node['node']} is full", "It refuses new records."
+            yield Finding("disk_full", "error", "", title, detail, health)
+    if not overview["healthy"]:
+        facts = [f"Node {node['node']} is {node['state']}." for node in overview["nodes"] if node["state"] != "running"]
+        if partitions := _count_troubled(overview):
+            facts.append(f"Partitions: {', '.join(partitions)}.")
+        yield Finding("cluster", "error", "", "The cluster is unhealthy", " ".join(facts), health)
+
+
+def _count_troubled(overview: Answer) -> list[str]:
+    return [
         f"{total} {name.replace('_', '-')}"
         for name in ("offline", "stalled", "under_replicated")
         if (total := overview.get(name, {}).get("total"))
     ]
+
+
+def _headline(overview: Answer, groups: int, has_findings: bool) -> Text:
+    facts = _count_troubled(overview)
     controller = "no controller" if overview["controller"] is None else f"controller {overview['controller']}"
     partitions = count(overview["partitions"], "partition") + (f" ({', '.join(facts)})" if facts else "")
     health = ("healthy", "bold green") if overview["healthy"] else ("unhealthy", "bold red")
+    if has_findings and overview["healthy"]:
+        health = ("nodes healthy", "bold")
     tiering = "tiered storage fails, " if overview.get("tiering") else ""
     return Text.assemble(
         health, f": {tiering}{count(overview['topics'], 'topic')}, {partitions}, {count(groups, 'group')}, {controller}"

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import time
+from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING
 
 import click
@@ -23,7 +26,7 @@ from logeion.cli.kit.common import (
     run_client,
     yes_option,
 )
-from logeion.cli.kit.hints import again
+from logeion.cli.kit.hints import again, cluster_options
 from logeion.cli.kit.terminal import note, on_terminal, person_at_stdin, say
 
 if TYPE_CHECKING:
@@ -31,8 +34,11 @@ if TYPE_CHECKING:
     from logeion.client.admin.groups import GroupInfo, GroupListing
     from logeion.client.net.cluster import Cluster
     from logeion.client.positions import TopicPartition
+    from logeion.console.progress import Totals, Verdict
 
 WATCH_S = 2.0
+# A narrower terminal has no room for member ids. Host and client name the member, too.
+WIDE_TERMINAL = 140
 
 
 @click.group()
@@ -71,7 +77,9 @@ def ls(show_all: bool, output: str, bootstrap: str, timeout_s: float) -> None:
         note(f"{count(left_out, 'idle group')} are not shown: add --all")
 
 
-def _as_object(info: GroupInfo, rows: list[Row]) -> dict[str, object]:
+def _as_object(info: GroupInfo, rows: list[Row], verdicts: list[Verdict]) -> dict[str, object]:
+    from logeion.console.progress import add_up
+
     return {
         "group": info.group,
         "kind": info.kind,
@@ -80,8 +88,28 @@ def _as_object(info: GroupInfo, rows: list[Row]) -> dict[str, object]:
         "coordinator": info.coordinator,
         "members": len(info.members),
         "lag": sum(row.lag or 0 for row in rows),
-        "partitions": [{**row._asdict(), "lag": row.lag} for row in rows],
+        **_progress_fields(add_up(verdicts)),
+        "partitions": [
+            {**row._asdict(), "lag": row.lag, **_progress_fields(verdict), "transaction": verdict.transaction}
+            for row, verdict in zip(rows, verdicts, strict=True)
+        ],
     }
+
+
+def _progress_fields(verdict: Verdict | Totals) -> dict[str, object]:
+    return {name: getattr(verdict, name) for name in ("progress", "lag_ms", "standstill_ms", "deleted_unread")}
+
+
+def _print_progress(columns: list[str], lines: Sequence[tuple[Sequence[object], Verdict | Totals]]) -> None:
+    """Prints a table whose lines end with their verdicts."""
+    from logeion.console.progress import format_age, format_state
+
+    def format_cells(verdict: Verdict | Totals) -> tuple[str | None, str]:
+        deleted = f", {verdict.deleted_unread} deleted unread" if verdict.deleted_unread else ""
+        age = format_age(verdict.lag_ms) if verdict.lag_ms else None
+        return age, format_state(verdict.progress, verdict.standstill_ms) + deleted
+
+    print_table([*columns, "age", "state"], [(*cells, *format_cells(verdict)) for cells, verdict in lines])
 
 
 @group.command()
@@ -89,22 +117,49 @@ def _as_object(info: GroupInfo, rows: list[Row]) -> dict[str, object]:
 @output_option
 @connection_options
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
-    """Show group NAME: state, positions, lag and members."""
+    """Show group NAME: what needs attention, each partition's offset, lag and member, and the last rebalances.
+
+    AGE is that of the oldest unread record. Ages, standstills and rebalances need the admin HTTP.
+    """
+    import msgspec
+
+    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, judge_rows
     from logeion.cli.admin.lag import rows as rows_of
+    from logeion.console.attention import examine_group
 
     info, rows = run_client(bootstrap, timeout_s, lambda cluster: rows_of(cluster, name))
+    node = NodeHistory(bootstrap, timeout_s)
+    known = node.fetch_verdicts((name,)).get(name)
+    rows = add_failed_rows(rows, known)
+    judged = judge_rows(info, rows, known)
+    findings = list(examine_group(name, judged.partitions, judged.absent_ms, described=True))
+    rebalances = node.fetch_rebalances(name)
     if output == "json":
-        print_json(_as_object(info, rows))
+        more = msgspec.to_builtins({"attention": findings, "rebalances": rebalances})
+        print_json(_as_object(info, rows, judged.partitions) | more)
         return
     say(
         f"{info.group}: {info.kind}, {info.state}, {count(len(info.members), 'member')}"
         + (f", {info.assignor}" if info.assignor else "")
         + f", coordinated by node {info.coordinator}, lag {sum(row.lag or 0 for row in rows)}"
     )
-    print_table(
-        ["topic", "partition", "committed", "end", "lag", "member", "host", "client"],
-        [(r.topic, r.partition, r.committed, r.end, r.lag, r.member, r.host, r.client) for r in rows],
-    )
+    if findings:
+        from logeion.cli.kit import screen
+        from logeion.cli.kit.findings import attention_lines
+
+        say("")
+        screen.show(partial(attention_lines, findings, len(findings), cluster_options()))
+    columns = ["topic", "partition", "committed", "end", "lag", "member", "host", "client"]
+    if on_terminal() and shutil.get_terminal_size().columns < WIDE_TERMINAL:
+        columns.remove("member")
+    cells = [[getattr(row, column) for column in columns] for row in rows]
+    _print_progress(columns, list(zip(cells, judged.partitions, strict=True)))
+    if rebalances:
+        say("")
+        say("LATEST REBALANCES")
+    for event in rebalances:
+        when = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(event.at_ms / 1000))
+        say(f"{when}  {event.text.partition(' rebalances: ')[2]}")
 
 
 @group.command()
@@ -115,43 +170,42 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
 def lag(names: tuple[str, ...], watch: bool, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show how far the groups are behind. The default is all groups.
 
-    Markers and aborted records count, unless they are at the end of a partition.
+    Markers and aborted records count, unless they are at the end of a partition. AGE is that of the oldest unread
+    record, and STATE that of the worst partition. Ages and standstills need the admin HTTP.
     """
+    from logeion.cli.admin.group_progress import NodeHistory, add_failed_rows, judge_rows
+    from logeion.cli.admin.lag import all_rows
+    from logeion.cli.admin.lag import rows as rows_of
+    from logeion.console.progress import add_up
 
-    async def work(cluster: Cluster) -> list[tuple[str, str, int, int, int]]:
-        from logeion.cli.admin.lag import all_rows
-        from logeion.cli.admin.lag import rows as rows_of
+    async def work(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
+        return [await rows_of(cluster, name) for name in names] or await all_rows(cluster)
 
-        lines = []
-        for info, rows in [await rows_of(cluster, name) for name in names] or await all_rows(cluster):
-            topics: dict[str, list[Row]] = {}
-            for row in rows:
-                if row.end is not None:
-                    topics.setdefault(row.topic, []).append(row)
-            lines += [
-                (
-                    info.group,
-                    topic,
-                    len(some),
-                    sum(row.committed or 0 for row in some),
-                    sum(row.lag or 0 for row in some),
-                )
-                for topic, some in topics.items()
-            ]
-        return lines
-
+    node = None
     while True:
         began = time.monotonic()
-        lines = run_client(bootstrap, timeout_s, work)
+        groups = run_client(bootstrap, timeout_s, work)
+        if node is None or node.has_failed:
+            node = NodeHistory(bootstrap, timeout_s)
+        known = node.fetch_verdicts(names)
+        lines = []
+        for info, rows in groups:
+            topics: dict[str, list[Verdict]] = {}
+            history = known.get(info.group)
+            for verdict in judge_rows(info, add_failed_rows(rows, history), history).partitions:
+                if verdict.end is not None:
+                    topics.setdefault(verdict.topic, []).append(verdict)
+            for topic, some in topics.items():
+                totals, committed = add_up(some), sum(row.committed or 0 for row in some)
+                lines.append(((info.group, topic, len(some), committed, totals.lag), totals))
         if watch and on_terminal():
             click.clear()
         if output == "json":
             keys = ("group", "topic", "partitions", "committed", "lag")
-            print_json([dict(zip(keys, line, strict=True)) for line in lines])
+            print_json([dict(zip(keys, cells, strict=True)) | _progress_fields(totals) for cells, totals in lines])
         else:
-            print_table(
-                ["group", "topic", "partitions", "lag"], [(line[0], line[1], line[2], line[4]) for line in lines]
-            )
+            shown = [((*cells[:3], totals.lag), totals) for cells, totals in lines]
+            _print_progress(["group", "topic", "partitions", "lag"], shown)
         if not watch:
             return
         time.sleep(max(0.0, began + WATCH_S - time.monotonic()))

@@ -7,13 +7,15 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from logeion.cli.kit.common import count
+from logeion.cli.kit.hints import again
 from logeion.cli.kit.names import no_group
 from logeion.cli.kit.terminal import note
-from logeion.client.admin.groups import GroupInfo, GroupMember, Groups
+from logeion.client.admin.groups import GroupInfo, GroupMember, Groups, without_many_idle
 from logeion.client.admin.places import bounds
 from logeion.client.admin.probe import records_ends
 from logeion.client.consumer.consumer import EARLIEST, LATEST
 from logeion.client.positions import TopicPartition
+from logeion.console.progress import Bounds
 from logeion.errors import (
     GroupAuthorizationFailedError,
     GroupIdNotFoundError,
@@ -43,11 +45,14 @@ class Row(NamedTuple):
     trailing: int = 0
 
     @property
+    def bounds(self) -> Bounds | None:
+        """The ends of the partition, if they are known."""
+        return None if self.end is None else Bounds(self.start or 0, self.end, self.trailing)
+
+    @property
     def lag(self) -> int | None:
         """The records from the committed position to the end; without a position, all records of the partition."""
-        if self.end is None:
-            return None
-        return max(0, self.end - self.trailing - max(self.committed or 0, self.start or 0))
+        return self.bounds.lag(self.committed) if self.bounds else None
 
 
 async def describe(cluster: Cluster, name: str) -> GroupInfo:
@@ -65,7 +70,7 @@ async def rows(cluster: Cluster, name: str) -> tuple[GroupInfo, list[Row]]:
 
 
 async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
-    """Every group that the user may describe with its partitions, by name."""
+    """Every group that the user may describe with its partitions, by name. Idle groups only if they are few."""
     groups = Groups(cluster)
     denied = []
 
@@ -79,7 +84,11 @@ async def all_rows(cluster: Cluster) -> list[tuple[GroupInfo, list[Row]]]:
             denied.append(name)
             return None
 
-    found = await together(known, [group.group for group in await groups.groups()])
+    listed = await groups.groups()
+    shown = without_many_idle(listed)
+    if len(shown) < len(listed):
+        note(f"{len(listed) - len(shown):,} idle groups are left out; `{again('group ls --all')}` lists them")
+    found = await together(known, [group.group for group in shown])
     if denied:
         names = ", ".join(map(repr, sorted(denied)[:5])) + ", …" * (len(denied) > 5)
         note(f"warning: this user may not describe {count(len(denied), 'group')}: {names}")

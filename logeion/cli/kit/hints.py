@@ -50,12 +50,17 @@ def hint_for(name: str, otherwise: str) -> str:
 
 def again(command: str) -> str:
     """``logeion COMMAND`` for the same brokers: with -b and --profile if the user gave them."""
-    words = ["logeion", *command.split()]
+    return shlex.join(["logeion", *command.split(), *cluster_options()])
+
+
+def cluster_options() -> list[str]:
+    """The options by which the user has chosen the cluster."""
+    words = []
     if _bootstrap_from(ParameterSource.COMMANDLINE):
         words += ["-b", click.get_current_context().params["bootstrap"]]
     if source := profiles.current().source:
         words += ["--profile", source]
-    return shlex.join(words)
+    return words
 
 
 def hint_for_no_connection(otherwise: str) -> str:

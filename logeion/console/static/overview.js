@@ -1,35 +1,52 @@
-// The first page: health, traffic, nodes and the latest events.
+// The first page: what needs attention, traffic, nodes and the latest events.
 
-import { get } from "./api.js";
+import { get, getCalmly, keptToken } from "./api.js";
 import { chart, series } from "./charts.js";
 import { h } from "./dom.js";
 import { eventList } from "./events.js";
 import { bytes, count, plural, short } from "./format.js";
 import {
-  badge, card, detail, empty, figure, link, notice, PROBLEMS, stateBadge, table, tiles, topicLink,
+  badge, card, detail, empty, figure, finding, link, nextCommand, notice, PROBLEMS, stateBadge, table, tiles,
+  topicLink,
 } from "./parts.js";
 
 const STALLED = ["stalled by a leader that does not answer or cannot write", "bad"];
+const HEALTH = "logeion cluster health";
+const FINDINGS_SHOWN = 8;
+// The page waits this long for the findings. A silent node delays them by seconds.
+const FINDINGS_MS = 150;
 const MEANINGS = {
   fenced: "It is down, cut off or still starting, and leads nothing.",
   unreachable: "It does not answer the node that serves this page.",
   stopping: "It hands its partitions to other nodes.",
 };
 
+let lastFindings = {};
+
+/** The findings about groups and queues; the last ones of this login while an answer is late. */
+async function loadFindings() {
+  const token = keptToken();
+  const asked = getCalmly("attention", { limit: FINDINGS_SHOWN })
+    .catch(() => ({ rows: [], total: 0, complete: false }))
+    .then((answer) => (lastFindings = { token, answer }));
+  await Promise.race([asked, new Promise((resolve) => setTimeout(resolve, FINDINGS_MS))]);
+  return lastFindings.token === token ? lastFindings.answer : { rows: [], total: 0, complete: true };
+}
+
 /** Asks for the overview, and feeds the charts of traffic. The header does so on every page. */
 export async function loadOverview() {
-  const cluster = await get("overview");
+  const [cluster, attention] = await Promise.all([get("overview"), loadFindings()]);
   for (const counter of ["records_in", "bytes_in", "bytes_out"]) {
     const known = cluster.nodes
       .map((node) => series(`${counter} ${node.node}`).add(cluster.at_ms, node[counter]).rate())
       .filter((rate) => rate !== null);
     series(counter).add(cluster.at_ms, known.length ? known.reduce((sum, rate) => sum + rate) : null);
   }
-  return cluster;
+  return { ...cluster, attention };
 }
 
 export function healthBadge(cluster) {
-  if (cluster.healthy) return badge("Healthy", "good");
+  if (cluster.healthy) return cluster.attention.total ? badge("Needs attention", "warn") : badge("Healthy", "good");
   if (cluster.losses.length) return badge("Data lost", "bad");
   const outage =
     cluster.controller === null || cluster.offline.total || cluster.stalled.total || cluster.under_min_isr.total;
@@ -73,15 +90,22 @@ function problems(cluster) {
     const links = rows.map(topicLink);
     const more = total > rows.length && link(`and ${count(total - rows.length)} more`, "topics");
     const verb = total === 1 ? "is" : "are";
-    const progress = name === "reassigning" && link("Show the progress", "nodes");
+    const progress = name === "reassigning" ? link("Show the progress", "nodes") : nextCommand(HEALTH);
     return total > 0 && notice(tone, `${plural(total, "partition")} ${verb} ${text}:`, links, more, progress);
   });
+  const { rows, total, complete } = cluster.attention;
+  const outage = (text) => notice("bad", text, nextCommand(HEALTH));
+  const full = cluster.nodes.filter((node) => node.disk_full);
   return [
-    cluster.controller === null && notice("bad", "The metadata quorum has no leader. This page may be out of date."),
+    cluster.controller === null && outage("The metadata quorum has no leader. This page may be out of date."),
     cluster.losses.map((loss) => notice("bad", `${loss}. To clear this: logeion cluster losses --acknowledge`)),
-    away.map((node) => notice("bad", `Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
+    away.map((node) => outage(`Node ${node.node} is ${node.state}. ${MEANINGS[node.state]}`)),
+    full.map((node) => outage(`The disk of node ${node.node} is full. It refuses new records.`)),
     partitions,
-    cluster.tiering.map((problem) => notice("warn", problem)),
+    rows.map((row) => finding(row, row.kind === "deleted_jobs" ? "queue" : "group")),
+    total > rows.length && notice("warn", link(`And ${plural(total - rows.length, "more problem")}`, "groups")),
+    !complete && notice("plain", "The state of some groups is unknown, because their node does not answer."),
+    cluster.tiering.map((problem) => notice("warn", problem, nextCommand(HEALTH))),
     cluster.mirror_stops > 0
       ? notice("bad", `The copy of ${plural(cluster.mirror_stops, "partition")} has stopped:`, link("Mirrors", "mirrors"))
       : cluster.mirror_problems.map((problem) => notice("warn", problem, link("Mirrors", "mirrors"))),

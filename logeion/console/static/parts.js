@@ -72,6 +72,20 @@ export function notice(tone, ...content) {
   return h(`p.notice.${tone}`, content);
 }
 
+/** The command that an operator should run next. */
+export function nextCommand(command) {
+  return command && h("span.next", h("code", command), copyButton("Copy", command));
+}
+
+/** A row of `/api/attention`. With `page`, its title leads there. */
+export function finding({ level, name, title, detail, next }, page) {
+  return h(`p.notice.finding.${level === "error" ? "bad" : "warn"}`,
+    h("b", page ? link(title, page, { name }) : title),
+    h("span.detail", detail),
+    nextCommand(next),
+  );
+}
+
 export function card(title, content, action) {
   return h("section.card", { "data-key": title }, title && h("div.title", h("h2", title), action), content);
 }

@@ -46,6 +46,17 @@ def search(log: Log, timestamp: int) -> Steps[Found | None]:
     return None if timestamp < 0 else (yield from _first(log, timestamp))
 
 
+def find_timestamp(log: Log, offset: int) -> int:
+    """The time of the first local batch of records from this offset on; -1 if none is near. Raises ``StorageError``.
+
+    Only headers are read. So the result is the batch's newest timestamp.
+    """
+    for batch in islice(_batches(log, 0, offset), HEADERS):
+        if batch is not None and not batch[2].is_control:
+            return batch[2].max_timestamp
+    return -1
+
+
 def _newest(log: Log) -> Steps[Found | None]:
     newest, offset = -1, 0
     for segment in list(log.segments.values()):

@@ -20,10 +20,11 @@ class RecordsEnd:
     A search that cannot go on ends where it is: a lag is then too large, but never too small.
     """
 
-    __slots__ = ("_aborted", "_found", "_from", "_log", "_offset", "searched_at")
+    __slots__ = ("_aborted", "_below_open", "_found", "_from", "_log", "_offset", "_stable", "searched_at")
 
-    def __init__(self, log: Log) -> None:
-        self._log = log
+    def __init__(self, log: Log, *, stable: bool = False) -> None:
+        self._log, self._stable = log, stable
+        self._below_open: RecordsEnd | None = None
         self._from = self._offset = 0
         self._found = True
         # Whether each producer's next marker above ``_offset`` aborts.
@@ -31,20 +32,30 @@ class RecordsEnd:
         self.searched_at: float = 0.0
 
     @property
+    def below_open(self) -> RecordsEnd:
+        """The same search, but from the last stable offset instead of the high watermark."""
+        self._below_open = self._below_open or RecordsEnd(self._log, stable=True)
+        return self._below_open
+
+    @property
+    def _top(self) -> int:
+        return self._log.last_stable_offset if self._stable else self._log.high_watermark
+
+    @property
     def offset(self) -> int:
         """No record lies between this offset and the high watermark. Records of open transactions count."""
-        return self._offset if self._from == self._log.high_watermark else self._log.high_watermark
+        return self._offset if self._from == self._top else self._top
 
     @property
     def is_exact(self) -> bool:
         """Whether no further search would lower ``offset``."""
-        return self._found and self._from == self._log.high_watermark
+        return self._found and self._from == self._top
 
     def search(self, now: float) -> int:
         """Read a bounded part of the log; returns ``offset``. The next call goes on from there."""
-        log, left, self.searched_at = self._log, HEADERS, now
-        if self._from != log.high_watermark:
-            self._from = self._offset = log.high_watermark
+        left, self.searched_at = HEADERS, now
+        if self._from != self._top:
+            self._from = self._offset = self._top
             self._found, self._aborted = False, {}
         try:
             while left > 0 and not self._found:

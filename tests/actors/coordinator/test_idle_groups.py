@@ -12,7 +12,7 @@ from logeion.actors.coordinator.idle_groups import Survey, idle_limit
 from logeion.actors.coordinator.index import GroupIndex
 from logeion.actors.coordinator.records import ClassicValue, GroupKey, GroupRecord, ShareValue
 from logeion.actors.coordinator.step import Now
-from logeion.actors.messages import GroupChanged, OffsetsExpired, OffsetToCommit
+from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
 from logeion.client.admin.redrive import progress_group
@@ -111,7 +111,7 @@ def test_metrics_get_few_unused_groups_and_each_group_that_returns(monkeypatch: 
         add(index, f"run-{days}", days)
     assert not survey_and_find_due(index) and not index.survey.warning
     add(index, "run-10", 0)
-    page = finish(index.positions(None))
+    page = finish(index.list_positions(ListPositions(), 0))
     assert [group.group for group in page.groups] == ["run-1", "run-10", "run-2", "run-8", "service"]
     assert page.left_out == 2
 

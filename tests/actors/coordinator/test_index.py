@@ -11,7 +11,7 @@ from logeion.actors.coordinator.machine import GroupMachine
 from logeion.actors.coordinator.records import GroupKey, GroupRecord, OffsetKey, OffsetValue, encode
 from logeion.actors.coordinator.step import Now
 from logeion.actors.coordinator.stored import Stored, assemble, pack, unpack
-from logeion.actors.messages import GroupEntry, GroupPositions
+from logeion.actors.messages import GroupEntry, GroupPositions, ListPositions
 from logeion.actors.settings.sections import GroupsSection
 from logeion.log.steps import finish
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
@@ -96,13 +96,13 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
     group.stable("a", "b")
     others = [position(f"other-{number:05}", number) for number in range(PAGE_RECORDS + 10)]
     index = indexed(group.log, others)
-    first = finish(index.positions(None))
-    assert first.more and first.groups[0] == GroupPositions("g", 2, {})
+    first = finish(index.list_positions(ListPositions(), 0))
+    assert first.more and (first.groups[0].group, first.groups[0].members, first.groups[0].topics) == ("g", 2, {})
     assert first.groups[8] == GroupPositions("other-00007", 0, {TOPIC_ID: [(0, 7)]})
-    rest = finish(index.positions(first.groups[-1].group))
+    rest = finish(index.list_positions(ListPositions(after=first.groups[-1].group), 0))
     assert not rest.more
     assert [group.group for group in first.groups + rest.groups] == sorted(index.groups)
-    assert finish(index.positions("zz")).groups == []
+    assert finish(index.list_positions(ListPositions(after="zz"), 0)).groups == []
 
 
 def test_ten_thousand_groups_are_indexed_and_listed() -> None:

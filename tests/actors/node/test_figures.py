@@ -6,7 +6,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from logeion.actors.messages import GroupPositions, LogEnds
 from logeion.actors.metadata.image import BrokerChanged, ConfigChanged, MetadataImage, PartitionChanged
 from logeion.actors.node.machine.figures import Figures, cluster_metrics, cluster_row, node_metrics
-from logeion.actors.node.monitor.offset_samples import Offsets, offset_metrics
+from logeion.actors.node.monitor.offset_samples import offset_metrics
+from logeion.actors.node.monitor.verdicts import Offsets
 from logeion.console.metrics import pieces
 from tests.actors.gateway.gateway_world import ORDERS, RECORDS, partition
 

@@ -5,7 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from logeion.actors import messages as m
 from logeion.actors.lanes.scopes import Scope
+from logeion.actors.partition.actor import PartitionShell
 from logeion.actors.runtime.resident import KILLED
 from logeion.actors.storage.open_logs import OpenLogs
 from logeion.actors.storage.rounds import Rounds
@@ -75,6 +77,17 @@ class _Worker(WorkerShell):
 
     def make_resident(self, spec: ActorSpec) -> Any:
         return SimResident(self.process, spec)
+
+    def _describe_logs(self, lane: Any, request: int, message: m.DescribeLogs) -> m.Message:
+        """Only the ends. The real search for markers has a budget of real time, so a seed would not repeat."""
+        shells = (process.shell for process in self.process.inside if process.alive)
+        logs = [
+            (shell.spec, shell.serving.log)
+            for shell in shells
+            if isinstance(shell, PartitionShell) and shell.serves and shell.serving
+        ]
+        ends = [m.LogEnds(spec.topic_id, spec.partition, log.start_offset, log.high_watermark) for spec, log in logs]
+        return m.LogsDescribed(logs=ends)
 
     def _is_busy(self) -> bool:
         """Each simulated actor has a loop of its own."""

@@ -1,0 +1,324 @@
+"""The history of groups' progress, from samples of their offsets and of the logs' ends. Pure.
+
+See docs/design/groups.md#progress. All times are seconds of the monotonic clock.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass
+
+from msgspec.structs import replace
+
+from logeion.console.progress import STUCK_MS, History, Member
+from logeion.log.steps import Steps
+from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt
+
+from ..messages import Assignee, GroupPositions, LogEnds, OffsetsMissed
+from ..metadata.image import Key, MetadataImage
+from ..runtime.cluster.group_positions import find_offsets, find_owners
+
+STUCK_S = STUCK_MS / 1000
+# A consumer is behind if a record waits this long for its commit: twice the default interval of commits.
+BEHIND_S = 10.0
+# After a longer absence, a member begins a new run and is no further attempt. Kubernetes waits up to five minutes.
+NEW_RUN_S = 600.0
+# How long missed offsets, and the absence of a young service, are shown.
+SHOWN_S = 3600.0
+# The shortest time between two reports of one group's missed offsets.
+REPORT_S = 60.0
+# The limits for groups without members: their number, their partitions, and the time since their last change.
+EMPTY_GROUPS_MAX, EMPTY_PARTITIONS_MAX, EMPTY_S = 1_000, 20_000, 7 * 86_400.0
+
+
+@dataclass(slots=True)
+class _Partition:
+    """One partition of a group, as of the last sample. ``History`` explains most fields."""
+
+    committed: int | None
+    end: int = -1
+    lag: int = 0
+    assigned: bool = False
+    assigned_at: float = -math.inf
+    member: Member | None = None
+    standstill_at: float | None = None
+    assigned_s: float = 0.0
+    attempts: int = 0
+    at_transaction: bool = False
+    saw_transaction: bool = False
+    # The end of the records at ``goal_at``. A new goal is set when the group reaches this one.
+    goal: int = 0
+    goal_at: float = math.inf
+    # The last two commits that came without a member.
+    standalone_at: tuple[float, float] = (-math.inf, -math.inf)
+    read_to: int = 0
+    missed: int = 0
+    missed_to: int = 0
+    missed_until: float = -math.inf
+    arrivals: float = 0.0
+    has_grown: bool = False
+
+    def is_behind(self, now: float) -> bool:
+        return now - self.goal_at >= BEHIND_S
+
+    def is_standalone(self, now: float) -> bool:
+        """One commit alone may be an operator's reset."""
+        before, last = self.standalone_at
+        return now - last < STUCK_S and last - before < STUCK_S
+
+    @property
+    def was_read_by_command(self) -> bool:
+        return self.member is not None and self.member.is_command
+
+    def end_standstill(self) -> None:
+        self.standstill_at, self.assigned_s, self.attempts = None, 0.0, 0
+
+    def count_missed(self, committed: int | None, log: LogEnds, now: float) -> int:
+        """The offsets that were newly deleted unread. A running consumer may have read more than it has committed."""
+        if now >= self.missed_until:
+            self.missed = 0
+        was_read = self.assigned or self.is_standalone(now)
+        position = committed if was_read else self.committed
+        if position is None or (was_read and not self.is_behind(now)):
+            return 0
+        if not was_read and self.was_read_by_command:
+            return 0
+        new = max(0, log.start - max(position, self.read_to, self.missed_to))
+        self.missed_to = log.start
+        if new == 1 and self.end < 0:
+            return 0  # it was deleted before the first sample, and may have been a marker
+        if new:
+            self.missed, self.missed_until = self.missed + new, math.inf
+        return new
+
+    def take_offsets(self, committed: int | None, log: LogEnds, now: float, elapsed: float) -> bool:
+        """Take over the group's offset and the log's ends. Returns whether the offset has moved."""
+        moved, self.committed = committed != self.committed, committed
+        arrived = max(0, log.end - self.end) if self.end >= 0 else 0
+        self.arrivals = self.arrivals * math.exp(-elapsed / 60) + arrived
+        self.end, self.lag, self.has_grown = log.end, log.bounds.lag(committed), self.has_grown or arrived > 0
+        offset = log.start if committed is None else committed
+        if offset >= self.goal:
+            self.goal, self.goal_at = log.end - log.trailing, now
+        if offset >= log.start:
+            self.read_to = log.end if not self.lag and offset < log.end else 0
+            self.missed_until = min(self.missed_until, now + SHOWN_S)
+        stable = log.end - log.held_back
+        sees_transaction = log.held_back > 0 and stable - log.stable_trailing <= max(offset, log.start) <= stable
+        # A leader tells of no transaction during a disk job, so one such sample ends nothing.
+        at_transaction = sees_transaction or (self.saw_transaction and not moved)
+        if moved or not self.lag or (self.at_transaction and not at_transaction):
+            self.end_standstill()
+        self.at_transaction, self.saw_transaction = at_transaction, sees_transaction
+        return moved
+
+    def take_member(self, member: Member | None, now: float, elapsed: float) -> None:
+        """A member has had the partition since the last sample; None if it is not known which one."""
+        if now - self.assigned_at > NEW_RUN_S and not self.make_history(now).has_failed:
+            self.end_standstill()
+        if self.standstill_at is not None:
+            self.assigned_s += elapsed
+            self.attempts += member is not None and member != self.member
+        elif self.lag:
+            self.standstill_at, self.attempts = now, 1
+        self.member, self.assigned_at = member or self.member, now
+
+    def make_history(self, now: float) -> History:
+        stands = self.standstill_at is not None
+        since_sample = min(now - self.assigned_at, BEHIND_S) if stands and self.assigned else 0.0
+        return History(
+            standstill_ms=0 if self.standstill_at is None else round((now - self.standstill_at) * 1000),
+            assigned_ms=round((self.assigned_s + since_sample) * 1000),
+            attempts=self.attempts,
+            at_transaction=self.at_transaction,
+            last_member=self.member,
+            standalone=self.is_standalone(now),
+            read_to=self.read_to,
+            missed=self.missed if now < self.missed_until else 0,
+            arrivals=round(self.arrivals),
+            behind=self.is_behind(now),
+        )
+
+
+class _Group:
+    """One watched group. ``before`` are its offsets from before the change that began the watch."""
+
+    def __init__(self, before: GroupPositions | None) -> None:
+        self.partitions: dict[Key, _Partition] = {
+            (topic_id, partition): _Partition(offset, assigned=before.members > 0)
+            for topic_id, positions in (before.topics.items() if before else ())
+            for partition, offset in positions
+            if before and offset >= 0
+        }
+        self.changed = True
+        self.members = 0
+        self.is_standalone = False
+        # Members that were there since the last sample. One that crashes at once is gone before the next.
+        self.visitors: list[Assignee] = []
+        self.sampled_at: float | None = None
+        self.active_at = self.reported_at = self.present_at = -math.inf
+        self.first_present_at = math.inf
+        self.present_s = 0.0
+        self.unreported: Counter[str] = Counter()
+
+    def is_active(self, now: float) -> bool:
+        return self.changed or self.members > 0 or now - self.active_at < STUCK_S or bool(self.unreported)
+
+    def sample(self, group: GroupPositions, image: MetadataImage, logs: Mapping[Key, LogEnds], now: float) -> None:
+        has_rested = not self.members and now - self.active_at > STUCK_S
+        elapsed = 0.0 if self.sampled_at is None or has_rested else min(now - self.sampled_at, STUCK_S)
+        offsets, owners = find_offsets(group, image), find_owners(group.assignees, image)
+        readers = find_owners(self.visitors, image) | owners
+        unassigned = group.members > 0 and not group.assignees
+        tried = (key for key, known in self.partitions.items() if known.committed is None and known.attempts)
+        keys = [*offsets, *readers, *(key for key in tried if key[0] in image.topics and not group.assignees)]
+        self.partitions = {key: self.partitions.get(key) or _Partition(offsets.get(key)) for key in keys}
+        busy: set[Member | None] = set()
+        for key, partition in self.partitions.items():
+            if (log := logs.get(key)) is None:
+                partition.assigned_at = now if partition.assigned else partition.assigned_at
+                continue
+            if missed := partition.count_missed(offsets.get(key), log, now):
+                self.unreported[image.topics[key[0]].name] += missed
+            has_backlog = partition.is_behind(now) and offsets.get(key, 0) < partition.end - log.trailing
+            moved = partition.take_offsets(offsets.get(key), log, now, elapsed)
+            if key in readers or unassigned:
+                partition.take_member(readers.get(key), now, elapsed)
+            elif moved and not partition.assigned:
+                partition.standalone_at = (partition.standalone_at[1], now)
+            elif group.members and partition.attempts and partition.member is None:
+                partition.end_standstill()  # it has counted only during a rebalance
+            partition.assigned = key in owners or unassigned
+            if moved and has_backlog:
+                busy.add(partition.member)
+        for partition in self.partitions.values():
+            # Clients work through one partition's backlog while their other partitions wait.
+            waits_its_turn = partition.member in busy and not partition.at_transaction
+            # A consumer that has begun at the end commits nothing until a record comes.
+            is_quiet = partition.committed is None and not partition.has_grown and bool(offsets)
+            if waits_its_turn or is_quiet or (partition.was_read_by_command and not partition.assigned):
+                partition.end_standstill()
+        self.is_standalone = any(partition.is_standalone(now) for partition in self.partitions.values())
+        if group.members:
+            self.first_present_at, self.present_at = min(self.first_present_at, now), now
+            self.present_s += elapsed
+        if group.members or self.changed:
+            self.active_at = now
+        self.members, self.sampled_at, self.changed, self.visitors = group.members, now, False, []
+
+    def measure_absence(self, now: float) -> float:
+        """How long the group has had no members, if it usually has some; otherwise 0."""
+        is_service = self.present_s >= max(STUCK_S, (self.present_at - self.first_present_at) / 2) and any(
+            partition.member and not partition.member.is_command for partition in self.partitions.values()
+        )
+        absent_s = now - self.present_at
+        return absent_s if is_service and absent_s < max(SHOWN_S, self.present_s) else 0.0
+
+
+class GroupWatch:
+    """Watches the groups that have members, and a bounded number of others.
+
+    ``read`` gives a group's present offsets and members, or None if the group is gone.
+    """
+
+    def __init__(self, read: Callable[[str], Steps[GroupPositions | None]]) -> None:
+        self._read = read
+        self.groups: dict[str, _Group] = {}
+        self._logs: Mapping[Key, LogEnds] = {}
+        self._trimmed: set[Key] = set()
+
+    def add(self, name: str, before: GroupPositions | None = None) -> None:
+        """Watch this group. ``before`` are its offsets, if it is about to change."""
+        if name not in self.groups and not is_receipt(name) and not name.startswith(REDRIVE_PREFIX):
+            self.groups[name] = _Group(before)
+
+    def note_change(self, name: str) -> bool:
+        """The group changes. Returns whether it is new or returns after a pause, so that a sample is due."""
+        if (group := self.groups.get(name)) is None:
+            return False
+        group.changed = True
+        return not group.members and not group.is_standalone
+
+    def lacks_visitors(self, name: str) -> bool:
+        """Whether no member with partitions was noted since the last sample."""
+        return name in self.groups and not self.groups[name].visitors
+
+    def note_visitors(self, group: GroupPositions) -> None:
+        """The group's members have changed."""
+        self.groups[group.group].visitors = [assignee for assignee in group.assignees if assignee.topics]
+
+    def list_notable(self) -> list[str]:
+        """The groups that may need attention: those that have had a consumer, or have missed offsets."""
+        return [
+            name
+            for name, group in self.groups.items()
+            if group.members
+            or group.is_standalone
+            or any(known.member or known.missed for known in group.partitions.values())
+        ]
+
+    def count_active(self, now: float) -> int:
+        """The number of groups and partitions that each sample has to look at."""
+        return sum(1 + len(group.partitions) for group in self.groups.values() if group.is_active(now))
+
+    def list_topics(self, names: Iterable[str], image: MetadataImage) -> Steps[set[str]]:
+        """The ids of the topics whose logs the next sample of these groups needs."""
+        topics: set[str] = set()
+        for name in names:
+            watched = self.groups[name]
+            topics.update(key[0] for key in watched.partitions)
+            if watched.changed and (group := (yield from self._read(name))):
+                owners = find_owners([*group.assignees, *watched.visitors], image)
+                topics.update(group.topics, (key[0] for key in owners))
+                yield None
+        return topics
+
+    def take_logs(self, logs: Mapping[Key, LogEnds]) -> None:
+        """Begin a sample. The logs' figures must be older than the groups' offsets."""
+        before, self._logs = self._logs, logs
+        self._trimmed = {key for key, log in logs.items() if key not in before or before[key].start != log.start}
+
+    def sample(self, names: Iterable[str], image: MetadataImage, now: float) -> Steps[list[OffsetsMissed]]:
+        """Compare these groups with the logs. Returns new losses."""
+        reports: list[OffsetsMissed] = []
+        for name in names:
+            watched = self.groups[name]
+            if not watched.is_active(now) and self._trimmed.isdisjoint(watched.partitions):
+                continue
+            group = yield from self._read(name)
+            if group is None or group.share:
+                del self.groups[name]
+                continue
+            watched.sample(group, image, self._logs, now)
+            if watched.unreported and now - watched.reported_at >= REPORT_S:
+                reports += (OffsetsMissed(group=name, topic=key, count=n) for key, n in watched.unreported.items())
+                watched.reported_at, watched.unreported = now, Counter()
+            yield None
+        return reports
+
+    def drop_empty_groups(self, now: float) -> None:
+        """Groups whose members have stayed for a while are dropped last, so throwaway groups displace no service."""
+        empty = [(name, group) for name, group in self.groups.items() if not group.members and not group.changed]
+        empty.sort(key=lambda entry: (entry[1].present_s < STUCK_S, -entry[1].active_at))
+        partitions = 0
+        for number, (name, group) in enumerate(empty):
+            partitions += len(group.partitions)
+            if number >= EMPTY_GROUPS_MAX or partitions > EMPTY_PARTITIONS_MAX or now - group.active_at > EMPTY_S:
+                del self.groups[name]
+
+    def add_history(self, group: GroupPositions, now: float) -> GroupPositions:
+        """The group with what is known of its past."""
+        if (watched := self.groups.get(group.group)) is None:
+            return group
+        offsets = {(topic_id, n): offset for topic_id, found in group.topics.items() for n, offset in found}
+        histories = []
+        for key, partition in watched.partitions.items():
+            history = partition.make_history(now)
+            if offsets.get(key) != partition.committed:
+                history = history.without_standstill()
+            histories.append((*key, history))
+        absent_s = 0.0 if group.members else watched.measure_absence(now)
+        usually_present = watched.present_s > max(0.0, now - watched.first_present_at) / 3
+        return replace(group, histories=histories, absent_ms=round(absent_s * 1000), usually_present=usually_present)

@@ -1,0 +1,91 @@
+"""What a look at groups needs besides their offsets: the oldest unread records' times, and the transactions' names."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
+
+from logeion.console.progress import STUCK_MS
+from logeion.console.time_slices import Recent, mapped
+
+from ... import messages as m
+from ...metadata.image import PartitionChanged
+from ...rules.transactions_topic import TRANSACTIONS_TOPIC, transactions_socket
+from ...runtime.cluster.group_positions import find_offsets, find_owners
+from .peers import Peers
+from .verdicts import Offsets
+
+COORDINATOR_S = 1.0
+# No further page of transactional ids is asked for once this number is known.
+IDS_MAX = 10_000
+# The most timestamps in one request, and in the cache.
+ASKED_MAX, CACHED_MAX = 2_000, 50_000
+
+Place = tuple[str, int, int]
+
+
+class LagDetails:
+    """``ask_node`` sends a request about logs to one node."""
+
+    def __init__(
+        self, peers: Peers, ask_node: Callable[[int, m.DescribeLogs], Awaitable[m.LogsDescribed | None]]
+    ) -> None:
+        self._peers, self._ask_node = peers, ask_node
+        self._timestamps: dict[Place, int] = {}
+        self.transactions: Recent[tuple[list[m.TransactionEntry], bool]] = Recent(self._list_transactions)
+
+    async def complete(self, offsets: Offsets) -> Offsets:
+        """Fill in the timestamps and the transactions, as far as they arrive in time."""
+        if len(self._timestamps) > CACHED_MAX:
+            self._timestamps = {}
+        image, known = self._peers.image(), self._timestamps
+        wanted: dict[int, set[Place]] = defaultdict(set)
+        producers: set[int] = set()
+
+        def note_needs(group: m.GroupPositions) -> None:
+            positions = dict.fromkeys(find_owners(group.assignees, image), 0) | find_offsets(group, image)
+            for key, offset in positions.items():
+                log, state = offsets.logs.get(key), image.partition(*key)
+                if log and state and log.bounds.lag(offset) and (place := (*key, max(offset, log.start))) not in known:
+                    wanted[state.leader].add(place)
+            for topic_id, partition, history in group.histories:
+                log = offsets.logs.get((topic_id, partition))
+                if log and history.at_transaction and history.standstill_ms >= STUCK_MS:
+                    producers.add(log.open_producer)
+
+        await mapped(note_needs, offsets.select_detailed())
+        requests = {node: m.DescribeLogs(topics=[], times_of=list(some)[:ASKED_MAX]) for node, some in wanted.items()}
+        for answer in filter(None, await asyncio.gather(*map(self._ask_node, requests, requests.values()))):
+            known.update(answer.timestamps)
+        if producers:
+            entries, _ = await self.transactions.get()
+            blocking = (entry for entry in entries if entry.producer_id in producers)
+            offsets.transactions = {entry.producer_id: entry.transactional_id for entry in blocking}
+        offsets.timestamps = known
+        return offsets
+
+    async def _list_transactions(self) -> tuple[list[m.TransactionEntry], bool]:
+        """The transactional ids with the oldest open transaction first, and whether these are all."""
+        topic, entries = self._peers.image().topic(TRANSACTIONS_TOPIC), list[m.TransactionEntry]()
+        partitions = topic.partitions.values() if topic else ()
+        whole = await asyncio.gather(*(self._add_entries(partition, entries) for partition in partitions))
+        return sorted(entries, key=_by_start), all(whole)
+
+    async def _add_entries(self, state: PartitionChanged, entries: list[m.TransactionEntry]) -> bool:
+        """Add the ids of one TransactionCoordinator; returns whether these are all."""
+        name, after = transactions_socket(state.topic_id, state.partition), ""
+        while len(entries) < IDS_MAX:
+            question = m.ListTransactions(after=after)
+            page = await self._peers.try_ask(state.leader, name, question, m.TransactionsListed, COORDINATOR_S)
+            if page is None:
+                return False
+            entries += page.entries
+            if not page.more:
+                return True
+            after = page.entries[-1].transactional_id
+        return False
+
+
+def _by_start(entry: m.TransactionEntry) -> tuple[int, str]:
+    return entry.started_ms if entry.state.startswith(("Ongoing", "Prepare")) else 2**63, entry.transactional_id

@@ -1,0 +1,108 @@
+"""The verdicts of ``group lag`` and ``group describe``: the protocol's offsets, with a node's history if it answers."""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from typing import TypeVar
+from urllib.parse import urlencode
+
+import msgspec
+
+from logeion.cli.admin.lag import Row
+from logeion.cli.kit.admin_http import AdminNode, find_nodes
+from logeion.cli.kit.common import CliError
+from logeion.cli.kit.steering import OTHERS_S
+from logeion.client.admin.groups import GroupInfo
+from logeion.console.progress import NO_HISTORY, GroupVerdicts, Member, judge
+from logeion.console.shapes import Event
+from logeion.wire.receipts import is_receipt
+
+T = TypeVar("T")
+
+# A firewall may drop the connection to the admin port, and the command works without it.
+CONNECT_S, ANSWER_S = 2.0, 6.0
+REBALANCES_SHOWN = 6
+
+
+class _Verdicts(msgspec.Struct):
+    rows: list[GroupVerdicts]
+
+
+class _Events(msgspec.Struct):
+    events: list[Event]
+
+
+class NodeHistory:
+    """Asks the admin HTTP. Kafka, an older node, a closed port or a missing right give no answer, and no error."""
+
+    def __init__(self, bootstrap: str, timeout_s: float) -> None:
+        self._node: AdminNode | None = None
+        self.has_failed: bool = False
+        """Whether a node that was reachable has not answered."""
+        with suppress(CliError):
+            nodes = find_nodes(bootstrap, min(timeout_s, ANSWER_S), patience_s=OTHERS_S)
+            self._node = _find_reachable(nodes)
+
+    def _get(self, path: str, shape: type[T], **query: object) -> T | None:
+        if self._node is not None:
+            with suppress(CliError, msgspec.DecodeError):
+                answer = self._node.request(f"{path}?{urlencode(query, errors='replace')}")
+                return msgspec.json.decode(answer, type=shape)
+            self.has_failed = True
+        return None
+
+    def fetch_verdicts(self, names: tuple[str, ...]) -> dict[str, GroupVerdicts]:
+        """The node's verdicts on these groups, or on all."""
+        queries = [{"name": name} for name in names] or [{}]
+        answers = (self._get("/api/progress", _Verdicts, **query) for query in queries)
+        return {group.name: group for answer in answers if answer for group in answer.rows}
+
+    def fetch_rebalances(self, name: str) -> list[Event]:
+        """The group's last rebalances, oldest first."""
+        answer = self._get("/api/events", _Events, group=name, match="group.rebalance", limit=REBALANCES_SHOWN)
+        return answer.events if answer else []
+
+
+def _find_reachable(nodes: list[AdminNode]) -> AdminNode | None:
+    deadline = time.monotonic() + 2 * CONNECT_S
+    for node in nodes:
+        with suppress(CliError):
+            node.request("/livez", timeout_s=CONNECT_S)
+            return node
+        if time.monotonic() >= deadline:
+            break
+    return None
+
+
+def add_failed_rows(rows: list[Row], known: GroupVerdicts | None) -> list[Row]:
+    """Also the partitions whose members failed before their first commit. Only the node knows those."""
+    listed = {(row.topic, row.partition) for row in rows}
+    failed = []
+    for row in known.partitions if known else ():
+        if row.standstill_ms and row.committed is None and (row.topic, row.partition) not in listed:
+            trailing = (row.end or 0) - (row.position or 0) - (row.lag or 0)
+            failed.append(Row(row.topic, row.partition, None, row.end, None, None, None, row.position, trailing))
+    return sorted(rows + failed, key=lambda row: (row.topic, row.partition))
+
+
+def judge_rows(info: GroupInfo, rows: list[Row], known: GroupVerdicts | None) -> GroupVerdicts:
+    """A verdict for each row, in their order."""
+    earlier = {(row.topic, row.partition): row for row in known.partitions} if known else {}
+    unassigned = bool(info.members) and not any(member.partitions for member in info.members)
+    verdicts = []
+    for row in rows:
+        nodes = earlier.get((row.topic, row.partition))
+        history = nodes.history if nodes else NO_HISTORY
+        if nodes and nodes.committed != row.committed:
+            history = history.without_standstill()
+        member = None if row.member is None else Member(row.member, row.client or "", (row.host or "").lstrip("/"))
+        verdict = judge(row.topic, row.partition, row.committed, row.bounds, member, history, unassigned=unassigned)
+        if nodes and verdict.lag:
+            verdict.lag_ms, verdict.transaction = nodes.lag_ms, nodes.transaction
+        elif known is None and verdict.progress == "working":
+            verdict.progress = "unknown"  # one look cannot tell work from a standstill
+        if is_receipt(info.group):
+            verdict.progress, verdict.lag_ms, verdict.deleted_unread = "caught_up", 0, 0
+        verdicts.append(verdict)
+    return GroupVerdicts(info.group, verdicts, known.absent_ms if known else 0)

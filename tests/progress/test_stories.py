@@ -1,0 +1,100 @@
+"""What screens and alerts say in each story, and the limits of the watch."""
+
+import json
+import subprocess
+
+import pytest
+
+from logeion.actors.coordinator.watch import EMPTY_GROUPS_MAX, EMPTY_S
+from logeion.cli.generate import prometheus
+from logeion.console.attention import SETTLED_MS, examine_rebalances
+from logeion.console.shapes import Event
+from tests.harness.tools import require_tool
+from tests.progress.stories import HOUR, MINUTE, STORIES, Story, play
+
+
+@pytest.mark.parametrize("name", STORIES)
+def test_screens_show_only_the_findings_of_the_story(name):
+    assert play(name).kinds == STORIES[name][1]
+
+
+def make_rule_test(name, story, ever, at_end):
+    """A test for promtool: the alerts that have ever fired, and those that fire at the story's end."""
+    minutes = story.now // MINUTE
+
+    def format_values(values):
+        return " ".join(values.get(at, "stale" if at - 1 in values else "_") for at in range(minutes + 1))
+
+    firing = 'ALERTS{alertstate="firing"}'
+    checks = [
+        {
+            "expr": f"group by (alertname) ({query})",
+            "eval_time": f"{minutes}m",
+            "exp_samples": [{"labels": f'{{alertname="Logeion{alert}"}}', "value": 1} for alert in alerts],
+        }
+        for query, alerts in ((f"max_over_time({firing}[9d])", ever), (firing, at_end))
+    ]
+    given = [{"series": series, "values": format_values(values)} for series, values in story.series.items()]
+    return {"name": name, "interval": "1m", "input_series": given, "promql_expr_test": checks}
+
+
+@pytest.mark.second_tier
+def test_prometheus_raises_only_the_alerts_of_each_story_and_ends_them_after_the_cure(tmp_path, monkeypatch):
+    ours = [alert for alert in prometheus.ALERTS["warning"] if alert[0].startswith(("Group", "Queue"))]
+    monkeypatch.setattr(prometheus, "ALERTS", {"warning": ours})
+    tests = []
+    for name, (_, _, alerts) in STORIES.items():
+        story = play(name)
+        tests.append(make_rule_test(name, story, alerts, alerts))
+        if alerts:
+            story.open_at = None
+            story.serve(HOUR if "GroupMissedRecords" in alerts else 2 * MINUTE)
+            assert not story.findings
+            tests.append(make_rule_test(f"{name}, cured", story, alerts, ()))
+    queue = Story()
+    queue.now, queue.series = 3 * MINUTE, {'logeion_queue_deleted_records_total{group="q"}': dict(enumerate("0055"))}
+    tests.append(make_rule_test("a queue loses jobs", queue, ["QueueMissedJobs"], ["QueueMissedJobs"]))
+    (tmp_path / "rules.yml").write_text(prometheus.rules())
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": tests}))
+    promtool = require_tool("promtool", "apt-get install prometheus")
+    subprocess.run([promtool, "test", "rules", "test.yml"], cwd=tmp_path, check=True)
+
+
+def test_throwaway_groups_displace_no_service_and_all_are_forgotten_after_a_week():
+    story = Story()
+    story.serve(MINUTE)
+    story.leave()
+    story.run(MINUTE)
+    for number in range(EMPTY_GROUPS_MAX + 50):
+        story.watch.add(f"throwaway-{number}")
+    story.run(MINUTE)
+    assert len(story.watch.groups) == EMPTY_GROUPS_MAX and "g" in story.watch.groups
+    assert story.watch.count_active(story.now) == 0
+    story.now += int(EMPTY_S)
+    story.run(MINUTE)
+    assert not story.watch.groups
+
+
+def test_a_group_that_was_not_watched_reports_its_loss_when_it_returns():
+    story = Story()
+    story.watch.groups.clear()
+    story.start, story.ends = 40, [50, 50]
+    story.watch.add("g", story.positions())
+    story.serve(MINUTE)
+    assert story.missed == [80]
+
+
+def find_rebalancing(history, now_ms=0):
+    """In the history, +a means that the member a joins, and -a that it leaves. All have the same client id."""
+    causes, fields = {"+": "joined", "-": "left"}, {"group": "g", "client": "app", "host": "h"}
+    events = [
+        Event(0, 1, "info", "", "", fields | {"cause": causes[sign], "member": member})
+        for sign, member in history.split()
+    ]
+    return [finding.name for finding in examine_rebalances(events, now_ms)]
+
+
+def test_a_client_that_keeps_dropping_out_is_found_and_a_rolling_deploy_is_not():
+    assert find_rebalancing("+a -a +b -b +c -c") == ["g"]
+    assert find_rebalancing("+a -a +b -b +c -c", SETTLED_MS) == []
+    assert find_rebalancing("+a +b +c +d -a +e -b +f -c +g -d +h") == []
