@@ -1,11 +1,12 @@
 """The committed records of a group index, by group. Pure.
 
 Most groups never change again. The records of such a group are compressed into one object, which takes about a tenth
-of the memory.
+of the memory. A replay does not even decode them, so that the groups in use are served sooner.
 """
 
 from __future__ import annotations
 
+import re
 import zlib
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -13,13 +14,22 @@ from collections.abc import Iterator, Mapping
 import msgspec
 from sortedcontainers import SortedList
 
-from .stored import Stored
+from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header
+from logeion.wire.compression import SNAPPY, compress, decompress
+from logeion.wire.records import batch_records
+
+from .kafka_schemas import usual_commit
+from .stored import UNREADABLE, Stored, checked_key
 
 # A new group is compressed when this number of newer groups has appeared.
 NEW_GROUPS = 1_000
 # A group with more records is never compressed, because that would take milliseconds.
 COMPRESSED_RECORDS_MAX = 2_000
+# The most undecoded batches of a group, and the size of each.
+DEFERRED_BATCHES, DEFERRED_BYTES = 16, 8_192
 
+# A record up to the group in its key: length, attributes, timestamp, offset, the key's length, Kafka's type of key.
+_BEFORE_GROUP = re.compile(rb"[\x80-\xff]*+.\0(?:[\x80-\xff]*+.){3}\0.", re.DOTALL)
 _decoder: msgspec.msgpack.Decoder[list[Stored]] = msgspec.msgpack.Decoder(list[Stored])
 
 
@@ -30,7 +40,10 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
     """
 
     def __init__(self) -> None:
-        self._groups: dict[str, dict[bytes, Stored] | bytes] = {}
+        self.skipped: deque[str] = deque(maxlen=100)
+        """Messages about the unreadable records of deferred batches."""
+        # A group's records, or its compressed records, or its deferred batches.
+        self._groups: dict[str, dict[bytes, Stored] | bytes | tuple[bytes, ...]] = {}
         self._names: SortedList[str] = SortedList()
         self._new: deque[str] = deque()
 
@@ -38,31 +51,67 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
         return len(self._groups)
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._names)
+        return self.names_after(None)
 
     def __contains__(self, group: object) -> bool:
         return group in self._groups
 
     def __getitem__(self, group: str) -> Mapping[bytes, Stored]:
         records = self._groups[group]
-        return _decompress_records(records) if isinstance(records, bytes) else records
+        return _decompress_records(records) if isinstance(records, bytes) else self.edit(group)
 
     def names_after(self, group: str | None) -> Iterator[str]:
         """The names that follow this one; all for None."""
-        return iter(self._names.irange(group, inclusive=(False, False)))
+        names: Iterator[str] = self._names.irange(group, inclusive=(False, False))
+        return names
 
     def edit(self, group: str) -> dict[bytes, Stored]:
         """The group's records, which the caller may change until the next call. Adds an unknown group."""
         records = self._groups.get(group)
-        if records is None:
+        if records is None or isinstance(records, tuple):
             if len(self._new) >= NEW_GROUPS:
                 self.compress(self._new.popleft())
             self._new.append(group)
-            self._names.add(group)
-            records = self._groups[group] = {}
+            if records is None:
+                self._names.add(group)
+            records = self._groups[group] = self._decode_batches(records or ())
         elif isinstance(records, bytes):
             records = self._groups[group] = _decompress_records(records)
         return records
+
+    def defer(self, batch: memoryview, header: BatchHeader) -> bool:
+        """Keep this batch of a replay undecoded until its group is read. False: the caller must apply the batch.
+
+        The group may then turn out to have no records.
+        """
+        # Without attributes a batch is neither compressed, nor part of a transaction.
+        if len(self._groups) < NEW_GROUPS or header.attributes or len(batch) > DEFERRED_BYTES:
+            return False
+        data = bytes(batch)
+        if (group := _find_only_group(data, header.count)) is None:
+            return False
+        earlier = self._groups.get(group, ())
+        if not isinstance(earlier, tuple) or len(earlier) >= DEFERRED_BATCHES:
+            return False
+        if not earlier:
+            self._names.add(group)
+        self._groups[group] = (*earlier, compress(SNAPPY, data))
+        return True
+
+    def _decode_batches(self, batches: tuple[bytes, ...]) -> dict[bytes, Stored]:
+        records = {}
+        for compressed in batches:
+            batch = decompress(SNAPPY, compressed, DEFERRED_BYTES)
+            for record in batch_records(batch, read_header(batch), max_bytes=DEFERRED_BYTES):
+                stored = Stored.of(record)
+                try:
+                    if usual_commit(stored.key, stored.value) is None:
+                        checked_key(stored)
+                except UNREADABLE as error:
+                    self.skipped.append(f"the record at offset {record.offset} is skipped: {error}")
+                else:
+                    records[stored.key] = stored
+        return {key: stored for key, stored in records.items() if stored.value is not None}
 
     def compress(self, group: str) -> None:
         """Compress the group's records, if it exists."""
@@ -76,6 +125,15 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
         """Forget the group."""
         del self._groups[group]
         self._names.remove(group)
+
+
+def _find_only_group(batch: bytes, records: int) -> str | None:
+    """The group of the first key, if its name occurs once for each record. A Coordinator writes only its own group."""
+    if (before := _BEFORE_GROUP.match(batch, HEADER_SIZE)) is None:
+        return None
+    at = before.end()
+    name = batch[at : at + 2 + int.from_bytes(batch[at : at + 2])]
+    return name[2:].decode() if name[2:].isascii() and batch.count(name, at) == records else None
 
 
 def _decompress_records(data: bytes) -> dict[bytes, Stored]:

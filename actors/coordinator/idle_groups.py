@@ -91,7 +91,7 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
         runs, left_ms = ONCE if epoch <= _EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
     traits = _shared_traits(
         group_type=entry.group_type,
-        state="Empty" if group is None else entry.state,
+        state="Empty" if group is None and (times or others) else entry.state,
         protocol_type=entry.protocol_type,
         has_members=not machine.idle,
         has_pending=bool(pending),

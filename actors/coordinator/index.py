@@ -195,10 +195,14 @@ class GroupIndex:
 
     def entries(self, after: str | None, now_ms: int) -> Steps[GroupsListed]:
         """One page of the list of groups: those whose names follow ``after``."""
-        found = []
-        for group in self.names(after):
+        found: list[GroupEntry] = []
+        for group in self.groups.names_after(after):
+            if len(found) == PAGE_GROUPS:
+                break
             summary = yield from self._summarise(group)
             traits = summary.traits
+            if traits.state == "Dead":
+                continue  # its deferred batches have deleted it
             entry = GroupEntry(
                 group=group,
                 group_type=traits.group_type,
@@ -214,6 +218,10 @@ class GroupIndex:
         for group in groups:
             if group in self.groups:
                 summary = yield from self._summarise(group)
+                if summary.traits.state == "Dead":
+                    self._forget_decoded(group)
+                    self._drop_if_empty(group)
+                    continue
                 survey.add(group, summary)
                 if not summary.in_use:
                     self.groups.compress(group)

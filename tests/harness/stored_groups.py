@@ -50,5 +50,7 @@ def append_batches(data: Path, batches: Iterable[bytes]) -> None:
                 placed += offset.to_bytes(8) + batch[8:12] + epoch + batch[16:]
                 offset += int.from_bytes(batch[23:27]) + 1
             log.append_fetched(bytes(placed), now_ms=days_ago(0))
+        log.sync()
+        log.advance_high_watermark(log.end_offset)
     finally:
-        log.close()
+        log.close(clean=True)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from logeion.actors import messages as m
-from logeion.actors.coordinator import index, index_actor
+from logeion.actors.coordinator import index_actor
+from logeion.actors.rules import expiry_delay
 from tests.sim.clients.groups import Site
 from tests.sim.clients.members import ClassicMember, ConsumerMember, MemberBase
 from tests.sim.cluster_world import GROUPS, ClusterWorld, trace_of, worlds_with
@@ -213,8 +214,8 @@ def test_a_new_leader_tells_no_position_before_its_watermark_has_reached_the_las
 
 @pytest.mark.parametrize("has_coordinator", [False, True])
 def test_after_a_long_stop_old_offsets_stay_until_consumers_could_return(has_coordinator, monkeypatch) -> None:
-    for module in (index, index_actor):
-        monkeypatch.setattr(module, "OFFSETS_CHECK_MS", 12_000)
+    monkeypatch.setattr(index_actor, "OFFSETS_CHECK_MS", 12_000)
+    monkeypatch.setattr(expiry_delay, "DELAY_S", 12.0)
     scene = Scene()
     stage = scene.stage
 
@@ -232,7 +233,7 @@ def test_after_a_long_stop_old_offsets_stay_until_consumers_could_return(has_coo
     committed = offsets()
     assert committed
     for host in [stage.down(node) for node in stage.hosts]:
-        host.wall_shift += 8 * 24 * 3_600_000
+        host.wall_shift += 401 * 24 * 3_600_000
         host.start()
     scene.wait(lambda: stage.said("index/__consumer_offsets-0 serves") > 1)
     if has_coordinator:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import tracemalloc
 from dataclasses import replace
 
@@ -12,6 +13,7 @@ from logeion.actors.coordinator.idle_groups import Survey, idle_limit
 from logeion.actors.coordinator.index import GroupIndex
 from logeion.actors.coordinator.records import ClassicValue, GroupKey, GroupRecord, ShareValue
 from logeion.actors.coordinator.step import Now
+from logeion.actors.coordinator.stored import Stored
 from logeion.actors.messages import GroupChanged, ListPositions, OffsetsExpired, OffsetToCommit
 from logeion.actors.node.monitor.chronicle import Chronicle
 from logeion.actors.settings.sections import GroupsSection
@@ -20,9 +22,10 @@ from logeion.log.steps import finish
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.markers import build_marker
 from logeion.wire.receipts import receipt_name
+from logeion.wire.records import build_batch
 from tests.actors.coordinator.test_index import NOW, indexed, list_all
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
-from tests.harness.stored_groups import DAY_MS, group_records
+from tests.harness.stored_groups import DAY_MS, batch_of, group_records
 
 
 def add(index: GroupIndex, group: str, days: float, *, runs: int = 1, offsets: int = 8) -> None:
@@ -32,7 +35,7 @@ def add(index: GroupIndex, group: str, days: float, *, runs: int = 1, offsets: i
 
 def survey_and_find_due(index: GroupIndex, now: Now = NOW) -> list[str]:
     index.survey = Survey(index.settings, now.wall_ms)
-    finish(index.add_to_survey(index.survey, index.groups))
+    finish(index.add_to_survey(index.survey, list(index.groups)))
     finish(index.survey.finish())
     return finish(index.find_due(index.groups, {TOPIC_ID}, now))
 
@@ -150,3 +153,31 @@ def test_the_log_names_at_most_a_hundred_expired_groups_a_minute() -> None:
         chronicle.note_expiry(OffsetsExpired(group=f"g{number}", offsets=1, cause="old"))
         chronicle.group(GroupChanged(group=f"g{number}", state="Dead"))
     assert len(lines) == 101 and "'g0'" in lines[0] and "not logged" in lines[99] and "'g300'" in lines[100]
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_replay_that_defers_batches_gives_the_same_groups(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(group_table, "NEW_GROUPS", 2)
+    monkeypatch.setattr(group_table, "DEFERRED_BATCHES", 3)
+    chance, eager, lazy = random.Random(seed), indexed(), indexed()
+    names, deferred, unreported = ["t", "größe", "x" * 200, *(f"g{n}" for n in range(60))], 0, 0
+    for time_ms in range(200):
+        records = group_records(chance.choice(names), "t", TOPIC_ID, time_ms, offsets=chance.randint(1, 3))
+        choices = [
+            batch_of(records),
+            batch_of(records[-1:]),
+            batch_of([Stored(record.key, None) for record in records]),
+            batch_of([Stored(records[0].key, b"of a later release")]),
+            batch_of(group_records("other", "t", TOPIC_ID, time_ms) + records),
+            build_batch([records[0].record()], producer_id=7, producer_epoch=0, base_sequence=0, transactional=True),
+            build_marker(7, 0, commit=chance.random() < 0.5, coordinator_epoch=0, timestamp=1),
+        ]
+        batch = memoryview(chance.choice(choices))
+        unreported += len(eager.take(batch, read_header(batch)))
+        if lazy.groups.defer(batch, read_header(batch)):
+            deferred += 1
+        else:
+            unreported -= len(lazy.take(batch, read_header(batch)))
+    assert deferred > 30 and list_all(lazy) == list_all(eager)
+    assert survey_and_find_due(lazy) == survey_and_find_due(eager)
+    assert lazy.groups == eager.groups and len(lazy.groups.skipped) == unreported

@@ -44,3 +44,8 @@ class Clock:
             "FAKETIME_FORCE_MONOTONIC_FIX": "0",
             "NO_FAKE_STAT": "1",
         }
+
+    def ageing_environment(self) -> dict[str, str]:
+        """As ``environment``, but the monotonic clock moves too: the time passes, and timers go off."""
+        site = Path(__file__).parents[2] / "hosts/site"
+        return self.environment() | {"FAKETIME_DONT_FAKE_MONOTONIC": "0", "PYTHONPATH": str(site)}
