@@ -84,7 +84,7 @@ class LimitReached(Message, frozen=True, kw_only=True):
 
 
 class DescribeLimits(Message, frozen=True, kw_only=True):
-    """Gateway to its Node: tell which limits block clients."""
+    """Gateway to its Node: tell which limits block clients, and the other warnings for health."""
 
 
 class LimitsDescribed(Message, frozen=True, kw_only=True):

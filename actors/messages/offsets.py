@@ -89,11 +89,13 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     """Node to the Node of another host, or to a worker or Gateway: send the figures of the logs that you lead.
 
     ``clients`` asks instead for the clients' traffic, and for the leaders that could take records. ``own`` also asks a
-    process for its followers and usage. ``producers_of`` asks instead for the recent producers of this topic id.
+    process for its followers and usage. ``warnings`` asks a worker only for its warnings for health.
+    ``producers_of`` asks instead for the recent producers of this topic id.
     """
 
     clients: bool = False
     own: bool = False
+    warnings: bool = False
     producers_of: str = ""
     # Only the logs of the topics with these ids.
     topics: list[str] | None = None
@@ -169,6 +171,7 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
 
     logs: list[LogEnds]
     closed: list[str] = []
+    warnings: list[str] = []
     traffic: dict[str, Traffic] = {}
     connections: dict[str, int] = {}
     usage: Usage | None = None

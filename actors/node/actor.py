@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections import deque
 from functools import partial
@@ -52,6 +53,7 @@ from .machine.machine import NodeMachine
 from .machine.workers import KIND as WORKER
 from .machine.workers import WORKER_KINDS
 from .monitor.blocking_limits import BlockingLimits
+from .monitor.certificate_watch import CertificateWatch
 from .monitor.inspector import Inspector
 from .monitor.service import Monitor
 from .pinger import Pinger
@@ -121,6 +123,7 @@ class NodeShell(Shell):
         self._drains = count(1)
         self._serves_http = False
         self._blocking_limits = BlockingLimits(spec.node)
+        self._certificates = CertificateWatch(self.system, self.config, spec.node)
         self._log_limit = LogLimit(self.loop.time)
         self._sweeper = Sweeper(self.system, self.data_dir, self._step)
         # Without another voter, no new leader could be elected while this disk hangs.
@@ -460,8 +463,12 @@ class NodeShell(Shell):
             log.warning("%s", warning)
 
     @handles(m.DescribeLimits)
-    def _describe_limits(self, lane: Lane, request: int, message: m.DescribeLimits) -> m.Message:
-        return m.LimitsDescribed(warnings=self._blocking_limits.warnings(self.loop.time()))
+    async def _describe_limits(self, lane: Lane, request: int, message: m.DescribeLimits) -> m.Message:
+        certificates, workers = await asyncio.gather(
+            self._certificates.warnings(), self.monitor.offsets.processes("worker", m.DescribeLogs(warnings=True))
+        )
+        of_workers = [text for answer in workers.values() for text in answer.warnings]
+        return m.LimitsDescribed(warnings=self._blocking_limits.warnings(self.loop.time()) + certificates + of_workers)
 
     @handles(m.ErrorLogged)
     def _error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 from collections.abc import Callable
 from functools import partial
@@ -21,6 +22,7 @@ from ..runtime.loop.pacer import Line
 from ..runtime.system import System
 from .compaction import Compaction
 from .disk_jobs import DiskJobs
+from .retention_notes import describe_deletion, describe_stall
 from .room import Room
 from .syncer import LogSyncer
 from .tiers import Tiers
@@ -29,6 +31,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # Kafka's log.retention.check.interval.ms, in seconds.
 RETENTION_CHECK_S = 300.0
+# The least time between two log lines about a stalled retention.
+STALL_LOG_S = 86_400.0
 # The least time between two checks while the disk is short of room.
 SHORT_CHECK_S = 1.0
 # How often a tiered log is checked unless it rests, how soon after a roll, and how long after a failed retention.
@@ -85,6 +89,9 @@ class Upkeep:
         # Set while retention waits for its turn.
         self._retaining: Line | None = None
         self._failed_at = float("-inf")
+        # The warning, while a future timestamp stalls retention.
+        self.stall: str = ""
+        self._stall_logged_at = float("-inf")
         self._system = system
         self._fatal = fatal
         # None unless the log is tiered.
@@ -179,6 +186,10 @@ class Upkeep:
 
     def _trim(self, offset: int) -> int:
         start = self._log.delete_before(offset)
+        self.check_stall()
+        if self.stall:
+            # The active segment would keep the deleted record's timestamp, and stall the records that follow.
+            self._log.retention.drop_emptied(1)
         self._log.retention.drop_emptied()
         self._free_if_short()
         return start
@@ -195,7 +206,20 @@ class Upkeep:
             except StorageError as error:
                 log.warning("removal of deleted records of %s: %s", self._name, error)
 
+    def check_stall(self) -> None:
+        """Update ``stall``. A log at rest stays at rest."""
+        config = self._log.config
+        # Retention itself reports a segment that cannot be read.
+        with contextlib.suppress(StorageError):
+            self.stall = describe_stall(
+                self._name, config, self._log.retention.awaited_timestamp(config), self._now_ms()
+            )
+        if self.stall and self._loop.time() >= self._stall_logged_at + STALL_LOG_S:
+            self._stall_logged_at = self._loop.time()
+            log.warning("%s", self.stall)
+
     def _continue_retention(self) -> None:
+        self.check_stall()
         self._write_snapshots()
         if self._log.retention.unfinished:
             self._alarm.set(self._loop.time())
@@ -277,6 +301,7 @@ class Upkeep:
         self._retaining = None
         of, now_ms = self._log, self._now_ms()
         of.producers.expire(now_ms - of.config.producer_id_expiration_ms)
+        self.check_stall()
         try:
             frees = of.retention.can_free and self.room.measure().is_short
             due = frees or self._due_start() > of.start_offset or of.retention.is_due(of.config, now_ms)
@@ -290,11 +315,18 @@ class Upkeep:
 
     def _apply_retention(self) -> None:
         self._log.retention.forget_unfinished()
+        of, now_ms = self._log, self._now_ms()
+        start, size, cause = of.start_offset, of.size, ""
         try:
-            if self._due_start() > self._log.start_offset:
-                self._log.delete_before(self._due_start())
-            self._log.apply_retention(self._now_ms())
+            if self._due_start() > start:
+                of.delete_before(self._due_start())
+            else:
+                cause = "size" if of.retention.exceeds_size(of.config, now_ms) else "time"
+            of.apply_retention(now_ms)
         finally:
+            if of.start_offset > start:
+                offsets = range(start, of.start_offset)
+                log.info("%s", describe_deletion(self._name, of.config, offsets, size - of.size, cause))
             self._free_if_short()
 
     def _retention_done(self, result: Callable[[], None]) -> None:

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from logeion.log.reading.lookup import find_timestamp
 from logeion.wire.errors import StorageError
 
+from ..coordinator.index_actor import IndexShell
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
 from ..runtime.process.usage import usage
@@ -19,10 +20,14 @@ from ..storage.shell import LogShell
 
 # How long one question may search for the ends of records. The other logs have their turn at the next question.
 SEARCH_S = 0.01
+# The most partitions that a worker names in its warnings.
+NAMED_MAX = 10
 
 
 def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescribed:
     """The figures of the open logs. They are only read, so a paused actor has figures too."""
+    if asked.warnings:
+        return LogsDescribed(logs=[], warnings=_collect_warnings(residents))
     if asked.clients:
         disk_full = _is_disk_full(residents)
         return LogsDescribed(logs=[], able=[] if disk_full else list(_able(residents)), disk_full=disk_full)
@@ -85,6 +90,21 @@ def _find_timestamps(
                 yield place, -1  # readers and the scrubber report damage
             if time.monotonic() > deadline:
                 return
+
+
+def _collect_warnings(residents: Collection[Resident]) -> list[str]:
+    """The stalled retentions of leaders, and the warnings of group indexes. A log at rest has its last check's."""
+    stalls = []
+    for resident, shell in _leaders(residents):
+        if (serving := shell.serving) is not None:
+            if not resident.loop.suspended and not serving.log.resting:
+                serving.upkeep.check_stall()
+            if serving.upkeep.stall:
+                stalls.append(serving.upkeep.stall)
+    if len(stalls) > NAMED_MAX:
+        stalls[NAMED_MAX:] = [f"future timestamps stall the retention of more partitions: {len(stalls) - NAMED_MAX:,}"]
+    surveys = (resident.shell.index.survey for resident in residents if isinstance(resident.shell, IndexShell))
+    return stalls + [survey.warning for survey in surveys if survey.warning]
 
 
 def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:

@@ -42,7 +42,8 @@ class Health(msgspec.Struct, frozen=True):
     tiered storage, and ``mirrors`` those of mirrors. ``set_aside`` names records that are kept apart from their logs.
     They are no problem: an operator may want to keep them, and a loss is reported by itself.
     ``sync_ms`` pairs each node that has lately synced records with the usual time of an fsync there.
-    ``warnings`` name the limits that block clients, and the missing replicas for which tombstones are kept. They do
+    ``warnings`` name the limits that block clients, the missing replicas for which tombstones are kept, future
+    timestamps that stall retention, certificates that expire within 30 days, and too many idle groups. They do
     not make the cluster unhealthy.
     """
 

@@ -10,7 +10,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate
 
 from logeion import host
-from logeion.console.host_facts import valid_until
 from logeion.console.metrics import by_label, labelled, of_partition, single, written
 from logeion.console.time_slices import next_turn
 from logeion.console.view import Metric, Sample
@@ -20,6 +19,7 @@ from ...kinds import KINDS, ActorId, kind_of
 from ...runtime.process.usage import usage
 from ...settings.config import Config
 from ...storage.sync_times import BOUNDS_S
+from .certificate_watch import read_certificate_ends
 from .chronicle import GAPS, Chronicle
 from .inspector import Inspector
 from .service import Monitor
@@ -211,8 +211,7 @@ def _histogram(
 
 def _certificates(config: Config) -> Metric:
     """Blocking."""
-    ends = {file: valid_until(file, authorities=True) for file in (config.tls.ca_file, config.cluster.ca_file) if file}
-    ends |= {file: valid_until(file) for file in config.cert_files()}
+    ends = read_certificate_ends(config)
     name = "logeion_certificate_expiry_timestamp_seconds"
     return by_label(name, {file: end or 0 for file, end in ends.items()})
 

@@ -33,7 +33,7 @@ class DescribeTiersResponse(Struct):
 
     So is ``set_aside``, about records that are kept apart from their logs, in the store or on the node's disk.
     ``sync_us`` is how long producers have lately waited for an fsync on this node; 0 if that is not known.
-    ``warnings`` name the limits that block clients, and the missing replicas for which tombstones are kept.
+    ``warnings`` are those of ``cluster health``, such as the limits that block clients.
     """
 
     throttle_time_ms: Int32 = 0

@@ -1,0 +1,76 @@
+"""Warns of this node's certificates before they expire, in the log and in health."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Mapping
+from datetime import UTC, datetime
+
+from logeion.console.host_facts import valid_until
+
+from ...component import Component
+from ...runtime.system import System
+from ...settings.config import Config
+
+log: logging.Logger = logging.getLogger(__name__)
+
+DAY_S = 86_400
+WARNING_DAYS = 30
+CHECK_S = 600.0
+# How long health waits for the files. Then it gets the result of the last check.
+READ_S = 0.5
+
+
+def read_certificate_ends(config: Config) -> dict[str, float | None]:
+    """When each file of certificates or authorities expires; None if it is unreadable. Blocking."""
+    ends = {file: valid_until(file, authorities=True) for file in (config.tls.ca_file, config.cluster.ca_file) if file}
+    return ends | {file: valid_until(file) for file in config.cert_files()}
+
+
+def certificate_warnings(node: int, ends: Mapping[str, float | None], now_s: float) -> list[str]:
+    """A sentence for each file that has expired, or soon will."""
+    return [
+        f"the certificate {file} of node {node} {'expires' if end > now_s else 'has expired'} on "
+        f"{datetime.fromtimestamp(end, UTC):%Y-%m-%d at %H:%M} UTC: renew it"
+        for file, end in ends.items()
+        if end is not None and end - now_s <= WARNING_DAYS * DAY_S
+    ]
+
+
+class CertificateWatch(Component):
+    """Reads the files every ten minutes, and when health asks. The log repeats a warning once a day."""
+
+    def __init__(self, system: System, config: Config, node: int) -> None:
+        super().__init__(system.loop)
+        self._system, self._config, self._node = system, config, node
+        # The present warnings, and when each was logged.
+        self._logged_at: dict[str, float] = {}
+        self._checking: asyncio.Task[None] | None = None
+        if config.cert_files():
+            self._on_timer()
+
+    async def warnings(self) -> list[str]:
+        """The present warnings."""
+        if self._config.cert_files():
+            await asyncio.wait([self._start_check()], timeout=READ_S)
+        return list(self._logged_at)
+
+    def _on_timer(self) -> None:
+        self.after(CHECK_S, self._on_timer)
+        self._start_check()
+
+    def _start_check(self) -> asyncio.Task[None]:
+        if self._checking is None or self._checking.done():
+            self._checking = self.spawn(self._check_files())
+        return self._checking
+
+    async def _check_files(self) -> None:
+        ends = await asyncio.to_thread(read_certificate_ends, self._config)
+        now = self.loop.time()
+        recent = {text: at for text, at in self._logged_at.items() if now - at < DAY_S}
+        found = certificate_warnings(self._node, ends, self._system.true_ms() / 1000)
+        self._logged_at = {text: recent.get(text, now) for text in found}
+        for text in found:
+            if text not in recent:
+                log.warning("%s", text)

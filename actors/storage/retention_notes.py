@@ -1,0 +1,36 @@
+"""What the log and health say about the retention of a partition. Pure."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+
+from logeion.log.config import LogConfig
+
+# A timestamp stalls retention if it is further ahead than the retention time, taken within these limits.
+AHEAD_MIN_MS, AHEAD_MAX_MS = 60_000, 86_400_000
+_YEAR_10000_MS = 253_402_300_800_000
+
+
+def describe_stall(name: str, config: LogConfig, newest_ms: int, now_ms: int) -> str:
+    """The warning for a partition with this timestamp; empty if the timestamp does no harm."""
+    if newest_ms - now_ms <= min(max(config.retention_ms, AHEAD_MIN_MS), AHEAD_MAX_MS):
+        return ""
+    when = "after the year 9999"
+    if newest_ms < _YEAR_10000_MS:
+        when = f"{datetime.fromtimestamp(newest_ms // 1000, UTC):%Y-%m-%d %H:%M} UTC"
+    return (
+        f"a future timestamp stalls the retention of {name}: {newest_ms} ({when}). Check the clocks of its producers "
+        "and of the node. Its segment and all later ones stay, unless `logeion topic trim` deletes their records"
+    )
+
+
+def describe_deletion(name: str, config: LogConfig, offsets: range, size: int, cause: str) -> str:
+    """The log line for deleted records. ``cause`` is "time" or "size"; empty if the remote tier has decided."""
+    causes = {
+        "time": f"their timestamps are older than retention.ms={config.retention_ms}",
+        "size": f"the partition is larger than retention.bytes={config.retention_bytes}",
+        "": f"the remote tier keeps retention.ms={config.retention_ms} and retention.bytes={config.retention_bytes}",
+    }
+    return (
+        f"retention has deleted offsets {offsets[0]} to {offsets[-1]} of {name} ({size:,} local bytes): {causes[cause]}"
+    )
