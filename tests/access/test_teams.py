@@ -141,3 +141,15 @@ def test_a_team_imports_once_under_its_own_prefix_and_old_receipts_count(guarded
     assert "not checked" in produce("old", "a", "b", "c")
     produce("c")
     assert committed(guarded.bootstrap, "shop-rows") == [b"a", b"b", b"c"]
+
+
+def test_health_warns_of_the_topics_that_it_cannot_see(guarded, client, capsys):
+    def warnings():
+        return run("cluster", "health", "-b", guarded.bootstrap, capsys=capsys)[2]
+
+    topic = jobs(client, [b"job"])
+    assert "may not describe" not in warnings()
+    client.admin.create_acls([Acl("other", "all", "topic", topic)])
+    assert "not checked: 1 topic that" in warnings()
+    client.admin.create_acls([Acl("*", "alter", "cluster")])
+    assert "cannot be counted" in warnings()

@@ -6,6 +6,7 @@ import asyncio
 
 from msgspec.structs import replace
 
+from logeion.cli.kit.common import count
 from logeion.cli.kit.terminal import note
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.health import Health, judge
@@ -25,7 +26,7 @@ from logeion.errors import (
 )
 from logeion.wire.apis import DescribeTiersResponse
 
-from .survey import BROKER_EPOCH, setting
+from .survey import BROKER_EPOCH, list_all_topics, setting
 
 
 async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S, *, mirrors: bool = True) -> Health:
@@ -56,9 +57,28 @@ async def examine(cluster: Cluster, older_than_s: float | None = HANGING_AFTER_S
     least = await operations.min_in_sync(partition.topic for partition in partitions)
     silent = await operations.silent(node for node in state.nodes if not node.fenced)
     found = await _with_unregistered(cluster, judge(state, controller, partitions, least, adding, silent), voting)
+    await _warn_of_hidden_topics(cluster, found, partitions)
     found = await _with_tiering(cluster, await _with_losses(cluster, found))
     found = await _with_mirrors(cluster, found) if mirrors else found
     return await _with_hanging(cluster, await _with_stalled(cluster, found, partitions), older_than_s)
+
+
+async def _warn_of_hidden_topics(cluster: Cluster, found: Health, partitions: list[PartitionState]) -> None:
+    """Metadata leaves out the topics that the user may not describe."""
+    answering = {node.node for node in found.nodes} - {*found.fenced, *found.silent}
+    if found.controller is None or not answering:
+        return
+    node = found.controller if found.controller in answering else min(answering)
+    try:
+        if hidden := await list_all_topics(cluster, node) - {partition.topic for partition in partitions}:
+            # A topic that was created or deleted meanwhile is not hidden.
+            hidden -= {partition.topic for partition in await Operations(cluster, node).partitions()}
+            hidden &= await list_all_topics(cluster, node)
+    except LogeionError as error:
+        note(f"warning: topics that this user may not describe are not checked, and cannot be counted: {error}")
+        return
+    if hidden:
+        note(f"warning: not checked: {count(len(hidden), 'topic')} that this user may not describe")
 
 
 async def _with_losses(cluster: Cluster, found: Health) -> Health:

@@ -131,13 +131,13 @@ async def _survey(cluster: Cluster) -> Survey:
     asked = min(cluster.metadata.brokers, key=lambda node: node != quorum.leader, default=None)
     operations = Operations(cluster, asked)
     nodes = {node.node: node for node in (await operations.describe()).nodes}
-    topics = await _all_topics(cluster, asked)
+    topics = await list_all_topics(cluster, asked)
     under_way = as_moves(await operations.reassignments())
     partitions = {
         TopicPartition(partition.topic, partition.partition): partition for partition in await operations.partitions()
     }
     under_way |= as_moves(await operations.reassignments())
-    if hidden := (topics - {where.topic for where in partitions}) & await _all_topics(cluster, asked):
+    if hidden := (topics - {where.topic for where in partitions}) & await list_all_topics(cluster, asked):
         hint = "ask an administrator for `logeion acl allow USER describe --topic '*'`"
         raise CliError(f"this user may not describe {count(len(hidden), 'topic')}", hint, NOT_AUTHORISED)
     running = [node for node, state in nodes.items() if not state.fenced]
@@ -147,7 +147,7 @@ async def _survey(cluster: Cluster) -> Survey:
     return Survey(nodes, cordoned, partitions, under_way, sorted(voter.node for voter in quorum.voters), quorum.leader)
 
 
-async def _all_topics(cluster: Cluster, node: int | None) -> set[str]:
+async def list_all_topics(cluster: Cluster, node: int | None) -> set[str]:
     """The topics, also those that ACLs hide from Metadata."""
     request = ListConfigResourcesRequest(resource_types=[TOPIC_RESOURCE])
     try:
