@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import logging
 import os
 import ssl
+import stat
 from collections.abc import Awaitable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -15,6 +17,9 @@ from logeion.wire.errors import ConfigError
 
 from . import stores
 
+log: logging.Logger = logging.getLogger("logeion.client")
+
+_FILES = ("ssl_cafile", "ssl_crlfile", "ssl_certfile", "ssl_keyfile")
 # A profile for PEM files, or without TLS, may have these too.
 STORE_PASSWORDS = ("ssl_truststore_password", "ssl_keystore_password")
 
@@ -23,7 +28,10 @@ class TokenProvider(Protocol):
     """The source of tokens for OAUTHBEARER."""
 
     def token(self) -> str | Awaitable[str]:
-        """A valid token. It is asked for at each authentication, in a thread."""
+        """A valid token. It is asked for at each authentication, in a thread.
+
+        An exception fails the client's first login. Later ones are retried, like a broker that is down.
+        """
 
 
 class SecuritySettings(TypedDict, total=False):
@@ -44,7 +52,7 @@ class SecuritySettings(TypedDict, total=False):
     ssl_cadata: str | None
     """The trusted CAs, as PEM text."""
     ssl_certfile: str | os.PathLike[str] | None
-    """The client's certificate: a PEM file, or a PKCS12 store with the key."""
+    """The client's certificate: a PEM file, or a PKCS12 store with the key. A renewed file is read again."""
     ssl_keyfile: str | os.PathLike[str] | None
     """The private key of ``ssl_certfile``."""
     ssl_password: str | None
@@ -67,27 +75,67 @@ class SecuritySettings(TypedDict, total=False):
     """For OAUTHBEARER: an object whose ``token()``, plain or async, returns a valid token."""
 
 
-@dataclass(frozen=True)
+@dataclass
 class Login:
-    """A SASL mechanism and its credentials."""
+    """A SASL mechanism and its credentials. ``accepted``: a broker has accepted them at least once."""
 
     mechanism: str
     user: str = ""
     password: str = field(default="", repr=False)
     tokens: TokenProvider | None = field(default=None, repr=False)
+    accepted: bool = field(default=False, compare=False)
+
+
+class TlsFiles:
+    """The context for the ``ssl_*`` settings. It is made again when their files change. Raises ConfigError."""
+
+    def __init__(self, settings: Mapping[str, Any]) -> None:
+        self._settings = {name: value for name, value in settings.items() if name.startswith("ssl_")}
+        self._context = tls_context(settings)
+        # The program may change its working directory.
+        paths = {name: Path(expanded(settings[name])).absolute() for name in _FILES if settings.get(name)}
+        self._settings.update(paths)
+        self._paths = list(paths.values())
+        self._stamps = self._read_stamps()
+
+    def get(self) -> ssl.SSLContext:
+        """The last good context stays while a file is missing or unusable: certificate and key change one by one."""
+        stamps = self._read_stamps()
+        if stamps and stamps != self._stamps:
+            self._stamps = stamps
+            try:
+                self._context = tls_context(self._settings)
+            except ConfigError as error:
+                log.warning("the earlier TLS files stay in use: %s", error)
+        return self._context
+
+    def _read_stamps(self) -> list[tuple[int, int, int]]:
+        """Empty if a file is missing, or is a pipe, which can be read only once."""
+        try:
+            found = [path.stat() for path in self._paths]
+        except OSError:
+            return []
+        if any(stat.S_ISFIFO(file.st_mode) for file in found):
+            return []
+        return [(file.st_ino, file.st_size, file.st_ctime_ns) for file in found]
 
 
 @dataclass(frozen=True)
 class Security:
     """What each connection does before its first request."""
 
-    tls: ssl.SSLContext | None = None
+    context: ssl.SSLContext | TlsFiles | None = None
     login: Login | None = None
+
+    @property
+    def tls(self) -> ssl.SSLContext | None:
+        """The TLS context for the next connection."""
+        return self.context.get() if isinstance(self.context, TlsFiles) else self.context
 
     @property
     def protocol(self) -> str:
         """The value of ``security_protocol``."""
-        return ("SASL_" if self.login else "") + ("SSL" if self.tls else "PLAINTEXT")
+        return ("SASL_" if self.login else "") + ("SSL" if self.context else "PLAINTEXT")
 
 
 PLAINTEXT: Security = Security()
@@ -103,7 +151,7 @@ def security_of(settings: Mapping[str, Any]) -> Security:
                 raise ConfigError(f"{name} needs security_protocol: set it to SSL, SASL_SSL or SASL_PLAINTEXT")
         return PLAINTEXT
     return Security(
-        (settings.get("ssl_context") or tls_context(settings)) if protocol.endswith("SSL") else None,
+        (settings.get("ssl_context") or TlsFiles(settings)) if protocol.endswith("SSL") else None,
         _login(settings) if protocol.startswith("SASL") else None,
     )
 

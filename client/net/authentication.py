@@ -20,6 +20,7 @@ from logeion.wire.sasl import PLAIN, Conversation, bearer_client, plain_client
 from logeion.wire.scram import scram_client
 
 from .. import clock
+from ..errors import ClientError
 from ..security import Login, TokenProvider
 
 SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
@@ -27,10 +28,15 @@ SASL_HANDSHAKE, SASL_AUTHENTICATE = 17, 36
 TOKEN_S = 30.0
 
 
+class NoTokenError(ClientError):
+    """A token provider that has worked before gives no token now."""
+
+
 async def authenticate(ask: Callable[[int, Struct], Awaitable[Struct]], login: Login, peer: str) -> float:
     """Authenticates a connection to ``peer``. Returns the seconds that the session lasts, 0 if it has no end.
 
     Raises SaslAuthenticationFailedError, UnsupportedSaslMechanismError, IllegalSaslStateError, and what ``ask`` raises.
+    Raises NoTokenError only after an accepted login.
     """
     conversation = await _conversation(login)
     offered = cast(SaslHandshakeResponse, await ask(SASL_HANDSHAKE, SaslHandshakeRequest(mechanism=login.mechanism)))
@@ -47,18 +53,19 @@ async def authenticate(ask: Callable[[int, Struct], Awaitable[Struct]], login: L
         try:
             message = conversation.send(bytes(answer.auth_bytes))
         except StopIteration:
+            login.accepted = True
             return max(answer.session_lifetime_ms, 0) / 1000
 
 
 async def _conversation(login: Login) -> Conversation:
     if login.tokens is not None:
-        return await _by_token(login.tokens)
+        return await _by_token(login.tokens, NoTokenError if login.accepted else SaslAuthenticationFailedError)
     if login.mechanism == PLAIN:
         return plain_client(login.user, login.password)
     return scram_client(login.mechanism, login.user, login.password, secrets.token_urlsafe())
 
 
-async def _by_token(tokens: TokenProvider) -> Conversation:
+async def _by_token(tokens: TokenProvider, failure: Callable[[str], Exception]) -> Conversation:
     try:
         async with clock.timeout(TOKEN_S):
             token = await asyncio.to_thread(tokens.token)
@@ -67,4 +74,4 @@ async def _by_token(tokens: TokenProvider) -> Conversation:
         return bearer_client(token, getattr(tokens, "extensions", dict)())
     except Exception as cause:
         why = f"{type(cause).__name__}: {cause}"
-        raise SaslAuthenticationFailedError(f"sasl_oauth_token_provider gave no token: {why}") from cause
+        raise failure(f"sasl_oauth_token_provider gave no token: {why}") from cause

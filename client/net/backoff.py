@@ -15,6 +15,10 @@ FIRST_S, LONGEST_S = 0.05, 1.0
 JITTER = 0.2
 # An address that was not tried for this long starts again with the shortest wait.
 FORGOTTEN_S = 60.0
+# A shorter outage, such as a broker's restart, gets no warning.
+WARN_AFTER_S = 10.0
+# Limit for the warnings of one outage. The text of a cause may differ each time.
+CAUSES_MAX = 5
 
 
 class _Failure(NamedTuple):
@@ -22,6 +26,8 @@ class _Failure(NamedTuple):
     at: float
     next_at: float
     error: ConnectError
+    since: float
+    warned_causes: set[str]
 
 
 class Backoff:
@@ -30,6 +36,7 @@ class Backoff:
     def __init__(self, chance: Callable[[], float] = random.random) -> None:
         self._chance = chance
         self._failures: dict[Address, _Failure] = {}
+        self._has_reached = False
 
     def wait_s(self, address: Address, now: float) -> float:
         """How many seconds to wait before connecting to this address."""
@@ -49,10 +56,25 @@ class Backoff:
             return
         row = 1 if last is None else last.row + 1
         wait_s = min(FIRST_S * 2.0 ** min(row - 1, 10), LONGEST_S)
-        self._failures[address] = _Failure(row, now, now + wait_s * (1 - JITTER * self._chance()), error)
+        since, warned = (now, set[str]()) if last is None else (last.since, last.warned_causes)
+        self._failures[address] = _Failure(row, now, now + wait_s * (1 - JITTER * self._chance()), error, since, warned)
+
+    def take_warning(self, address: Address) -> ConnectError | None:
+        """The error to warn of after ``failed``: once for each cause of a lasting outage.
+
+        None for a client that has never reached a broker, because its first call raises the error.
+        """
+        known = self._failures[address]
+        if not self._has_reached or known.at - known.since < WARN_AFTER_S:
+            return None
+        if known.error.cause in known.warned_causes or len(known.warned_causes) >= CAUSES_MAX:
+            return None
+        known.warned_causes.add(known.error.cause)
+        return known.error
 
     def reached(self, address: Address) -> None:
         """Notes that a broker answers at this address."""
+        self._has_reached = True
         self._failures.pop(address, None)
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
@@ -22,6 +23,8 @@ from .backoff import Backoff
 from .connection import Connection
 from .metadata import Metadata, TopicInfo
 from .retries import advise, backoff_s
+
+log: logging.Logger = logging.getLogger("logeion.client")
 
 METADATA = 3
 # A broker that is silent for this long may hang: the other brokers are asked whether it is still in the cluster.
@@ -373,6 +376,8 @@ class Cluster:
             )
         except ConnectError as error:
             self._backoff.failed(address, clock.now(), _as_known(error, learned_from))
+            if lasting := self._backoff.take_warning(address):
+                log.warning("%s", lasting)
             raise
         self._backoff.reached(address)
         return connection

@@ -31,7 +31,7 @@ from ..errors import ClientError, ConnectError, ConnectionLostError, DeadlineErr
 from ..forks import cut_off, watch
 from ..security import PLAINTEXT, Login, Security
 from .addresses import Address
-from .authentication import authenticate
+from .authentication import NoTokenError, authenticate
 
 API_VERSIONS = 18
 UNSUPPORTED_VERSION = 35
@@ -139,8 +139,8 @@ class Connection(asyncio.BufferedProtocol):
             hint = _hint(socket.gaierror(), address, learned_from)
             raise ConnectError(str(address), learned_from, "this is not a valid host name", hint) from cause
         try:
-            if security.tls is not None:
-                await connection._start_tls(security.tls, timeout_s)
+            if (tls := security.tls) is not None:
+                await connection._start_tls(tls, timeout_s)
             await connection._negotiate(timeout_s)
             connection._login = security.login
             await connection._authenticate(timeout_s)
@@ -148,6 +148,9 @@ class Connection(asyncio.BufferedProtocol):
             why = f"its certificate is not trusted: {cause.verify_message}"
             hint = "check that ssl_cafile has the broker's authority, and the certificate's names and dates"
             raise ConnectError(str(address), learned_from, why, hint) from cause
+        except NoTokenError as cause:
+            connection.close()
+            raise ConnectError(str(address), learned_from, said(cause), "check the issuer of the tokens") from cause
         except (ConnectionLostError, DeadlineError, WireError, OSError) as cause:
             connection.close()
             hint = f"check that a Kafka listener {'with' if security.tls else 'without'} TLS is at this port"
