@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
+import httpx
 import pytest
 
 import logeion
@@ -96,3 +99,17 @@ def test_the_log_says_who_changed_which_acl_and_user(node, admin):
 def test_oauth_without_an_issuer_or_an_audience_gets_a_warning(missing):
     flags = {"sasl.jwks_file": "keys", "sasl.issuer": "acme", "sasl.audience": ["logeion"]} | dict.fromkeys(missing)
     assert [text.split()[0] for text in doubts(load(flags=flags).config)] == missing
+
+
+@pytest.mark.second_tier
+def test_the_console_takes_a_name_with_a_colon_for_a_user_and_passes_the_warnings_on(node, admin):
+    [details] = node.details["nodes"]
+    headers = {"Authorization": f"Bearer {Path(details['token_file']).read_text().strip()}"}
+    acls = [{"principal": name, "operation": "all", "resource": "cluster", "deny": True} for name in ("root", "urn:a")]
+    admin.set_user("root", "second")
+    with httpx.Client(
+        base_url=f"http://{details['admin'][0]}/api/", headers=headers, trust_env=False, timeout=60
+    ) as http:
+        assert "super user" in http.post("acl/create", json={"acls": acls}).json()["warnings"][0]
+        assert "users_file" in http.post("user/delete", json={"name": "root", "confirm": "root"}).json()["warnings"][0]
+    assert [acl.principal for acl in admin.acls()] == ["User:root", "User:urn:a"]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -16,6 +17,7 @@ from logeion.actors.settings.config import Config
 from logeion.actors.settings.container import VOLUME
 from logeion.actors.tree import command, options
 from logeion.cli.node.up import up
+from logeion.console import probe
 from logeion.wire.errors import ConfigError
 from tests.harness.tools import ROOT
 
@@ -106,3 +108,11 @@ def test_only_the_image_takes_a_users_file_that_all_can_read(volume, monkeypatch
     monkeypatch.delenv(VOLUME)
     with pytest.raises(ConfigError, match="open to all"):
         Passwords(str(users))
+
+
+def test_the_health_check_finds_the_node_that_has_stayed_in_the_images_volume(volume, monkeypatch):
+    (volume / "run").mkdir()
+    probe.note_address(volume, "http://127.0.0.1:1")
+    monkeypatch.setenv("LOGEION_NODE__DATA_DIR", str(volume / "empty"))
+    monkeypatch.setattr(probe.http_client, "request", lambda *arguments, tls: SimpleNamespace(status=200))
+    assert probe.trouble(str(volume)) == ""

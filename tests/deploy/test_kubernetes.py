@@ -51,6 +51,7 @@ def test_each_pod_and_a_later_one_have_valid_settings(
         check_listeners(config)
         check_cluster(config)
         assert not list(doubts(config))
+        assert bool(config.sasl.max_reauth_ms) == ("--secure" in flags)
         assert (config.node.id, config.cluster_address(), config.workers(64)) == (node, (host, 9645), 1)
         assert config.voters() == {voter: (hosts[voter], 9645) for voter in list(hosts)[:-1]}
         ports = {port["name"]: port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
