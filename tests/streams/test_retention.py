@@ -10,7 +10,7 @@ import pytest
 
 import logeion
 from logeion import Acl, Topic, streams
-from logeion.client.producer.retention import parse_retention
+from logeion.client.admin.retention import parse_retention
 from logeion.streams import DAY
 from logeion.streams.cluster import copies, table_warnings
 from logeion.streams.cluster.copies import wall_ms
@@ -18,7 +18,7 @@ from logeion.streams.task.inputs import Fetched
 from logeion.streams.task.table_gaps import TombstoneWatch
 from logeion.testing.secured import secured_broker
 from logeion.wire.records import Record as RawRecord
-from tests.cli.commands import logeion as run_command
+from tests.harness.command import run_logeion
 from tests.harness.polling import until
 from tests.streams.scene import WAIT_S, Scene
 
@@ -118,7 +118,7 @@ def test_writers_warn_once_of_records_that_are_due(scene: Scene, caplog: pytest.
         scene.read(counter.sink, count)
     assert [sinks[0].name in text for text in caplog.messages if "retention" in text] == [True]
     lines = "".join(json.dumps({"value": "", "timestamp": at_ms}) + "\n" for at_ms in (wall_ms(), old_ms, old_ms))
-    done = run_command(scene.bootstrap, "produce", sinks[0].name, "--input", "json", given=lines)
+    done = run_logeion("produce", sinks[0].name, "-b", scene.bootstrap, "--input", "json", given=lines)
     assert (done.returncode, done.stderr.count("than its retention")) == (0, 1)
 
 

@@ -196,8 +196,8 @@ def produce(
 
     async def work(cluster: Cluster) -> None:
         from logeion.cli.kit.names import named, topic_to_write
+        from logeion.client.admin.retention import DueRecords
         from logeion.client.producer.producer import Producer
-        from logeion.client.producer.retention import DueRecords
 
         publishing.due_records = DueRecords(cluster)
         await topic_to_write(cluster, topic)

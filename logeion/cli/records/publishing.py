@@ -16,11 +16,11 @@ from logeion.cli.records.feed import Feed, total_bytes
 from logeion.cli.records.items import BadLineError, Items, Source
 from logeion.cli.records.outcome import Outcome
 from logeion.cli.records.record_json import Item
+from logeion.client.admin.retention import DueRecords
 from logeion.client.errors import BufferFullError, said
 from logeion.client.producer.batches import OutgoingBatch
 from logeion.client.producer.producer import Delivery, Producer
 from logeion.client.producer.record_bytes import size_bound
-from logeion.client.producer.retention import DueRecords
 from logeion.errors import UnknownTopicOrPartitionError
 
 # The time after Ctrl-C, in seconds, for outstanding answers and for counting the rest of a file.

@@ -16,6 +16,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from logeion.client import clock, telemetry
+from logeion.client.admin.retention import fetch_retention
 from logeion.client.blocking.background import background
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.errors import TransactionFailedError, said
@@ -23,7 +24,6 @@ from logeion.client.net.cluster import Cluster
 from logeion.client.net.retries import backoff_s
 from logeion.client.positions import Position, TopicPartition
 from logeion.client.producer.deliveries import Delivery
-from logeion.client.producer.retention import fetch_retention
 from logeion.client.registry.readers import Readers, SchemaNeededError
 from logeion.wire import errors
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from logeion.client.admin.retention import Retention
 from logeion.client.positions import TopicPartition
-from logeion.client.producer.retention import Retention
 
 from ..processor import Processor
 from ..task.changelogs import start_anew

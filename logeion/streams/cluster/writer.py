@@ -6,13 +6,13 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
+from logeion.client.admin.retention import CHECKED_AGE_MS, DueRecords
 from logeion.client.aio.clients import OpenClients, Producer
 from logeion.client.errors import BufferFullError
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.deliveries import Delivery
 from logeion.client.producer.record_bytes import size_bound
-from logeion.client.producer.retention import CHECKED_AGE_MS, DueRecords
 from logeion.client.registry.registered import Registered
 from logeion.client.topics import Topic
 from logeion.wire.errors import UnknownTopicOrPartitionError

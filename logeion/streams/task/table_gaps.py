@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from logeion.client.producer.retention import Retention
+from logeion.client.admin.retention import Retention
 
 from .inputs import Fetched
 

@@ -42,7 +42,7 @@ def parse_retention(settings: Mapping[str, str | None]) -> Retention:
 
 async def fetch_retention(cluster: Cluster, topic: str) -> Retention | None:
     """None if the brokers do not tell, such as without the DescribeConfigs permission."""
-    from ..admin.admin import Admin  # its import would slow each start of ``logeion produce``
+    from .admin import Admin  # its import would slow each start of ``logeion produce``
 
     try:
         async with clock.timeout(ASK_S):
