@@ -10,6 +10,7 @@ from logeion.wire.errors import LogeionError
 
 from .. import clock
 from ..net.cluster import Cluster
+from .admin import Admin
 
 ASK_S = 10.0
 # Younger records are not checked, so that a writer of new records never asks for settings.
@@ -42,8 +43,6 @@ def parse_retention(settings: Mapping[str, str | None]) -> Retention:
 
 async def fetch_retention(cluster: Cluster, topic: str) -> Retention | None:
     """None if the brokers do not tell, such as without the DescribeConfigs permission."""
-    from .admin import Admin  # its import would slow each start of ``logeion produce``
-
     try:
         async with clock.timeout(ASK_S):
             found = await cluster.retrying(lambda: Admin(cluster).topic_configs(topic), what=f"settings of {topic!r}")
