@@ -11,6 +11,8 @@ from functools import partial
 import msgspec
 from starlette import routing
 from starlette.applications import Starlette
+from starlette.middleware import Middleware
+from starlette.middleware.gzip import GZipMiddleware
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Send
@@ -177,7 +179,8 @@ def _guarded(route: Route, guard: Guard, caller_of: Callable[[Request], Caller])
         except HttpError as error:
             return _response({"error": str(error), "hint": error.hint}, error.status)
 
-    return routing.Route(route.path, endpoint, methods=[route.method])
+    middleware = [Middleware(GZipMiddleware, compresslevel=1)] if route.gzip else []
+    return routing.Route(route.path, endpoint, methods=[route.method], middleware=middleware)
 
 
 async def _body(request: Request, most: int) -> bytes:
