@@ -26,6 +26,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from contextlib import suppress
 from functools import partial
 from typing import get_args
 
@@ -64,6 +65,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # How long an idle Coordinator waits for its gateways to disconnect.
 DISCONNECT_S = 0.5
+# How long upkeep waits for the lane to Node.
+MEET_NODE_S = 5.0
 # How long a Coordinator stays idle if more than half of ``groups.coordinators_max`` ran at its start.
 CROWDED_IDLE_S = 1.0
 # See ``GroupService``. On a busy node the request that has caused a start may come seconds after it.
@@ -87,14 +90,25 @@ class CoordinatorShell(StateLogShell):
         # The topics that were deleted while the group was loaded.
         self._gone: list[str] = []
         self._kafka_format = KAFKA_FORMAT in self.spec.configs
+        self._met_node = asyncio.Event() if UPKEEP in spec.configs else None
 
     async def start(self) -> None:
         """Load the group, and listen."""
         spec = self.spec
+        if self._met_node is not None:
+            # Upkeep may be over before the lane to Node is open, and Node must log the expiry.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(MEET_NODE_S):
+                    await self._met_node.wait()
         end = await self.fence(spec.group)
         index = await self.dial(index_socket(spec.topic_id, spec.partition), self.on_message)
         await self._load(spec.group, index, end)
         self.listen(coordinator_socket(spec.group))
+
+    def on_node_lane(self) -> None:
+        """Let the upkeep begin."""
+        if self._met_node is not None:
+            self._met_node.set()
 
     # The partition and its index
 

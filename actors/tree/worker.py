@@ -27,7 +27,7 @@ from ..runtime.faults.debug_requests import crash
 from ..runtime.loop.pacer import Line
 from ..runtime.resident import KILLED, Resident
 from ..runtime.shell import Shell, TellSupervisor, shell_class
-from ..runtime.specs import ActorSpec, FollowerSpec, LeaderSpec
+from ..runtime.specs import ActorSpec, FollowerSpec, GroupSpec, LeaderSpec
 from ..runtime.system import System
 from ..storage.open_logs import OpenLogs
 from ..storage.openings import Openings
@@ -238,8 +238,10 @@ class WorkerShell(Shell):
         restarts = self._restarts.pop(spec.actor, 0) + 1
         # Without a lane nothing is lost: the next Node gets the list of actors.
         self.tell_node(m.ActorExited(actor=spec.actor, incarnation=spec.incarnation, restarts=restarts, status=status))
+        # Thousands of groups may expire together. Node logs that at a bounded rate.
+        usual = logging.DEBUG if isinstance(spec, GroupSpec) and m.UPKEEP in spec.configs else logging.INFO
         log.log(
-            logging.INFO if status in _PLAIN_ENDS else logging.WARNING,
+            usual if status in _PLAIN_ENDS else logging.WARNING,
             "actor exited actor=%s incarnation=%s %s",
             spec.actor,
             spec.incarnation,

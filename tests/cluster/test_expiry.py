@@ -87,6 +87,20 @@ def test_idle_groups_are_left_out_refuse_no_redrive_and_go_at_their_limit(broker
         assert client.admin.group_offsets("monthly") and not client.admin.group_offsets("surplus")
 
 
+def test_a_retention_of_the_operator_wins_and_each_expired_group_gets_one_line(broker: Broker) -> None:
+    with WireClient(broker.bootstrap) as wire:
+        topic_id = wire.create("t", 8)
+    commit(broker.bootstrap, [("first", "t", 0)])
+    broker.stop()
+    append_batches(broker.data, (batch_of(group_records(f"run-{n}", "t", topic_id, days_ago(1))) for n in range(90)))
+    broker.environment = {"LOGEION_GROUPS__OFFSETS_RETENTION_MS": "1000"}
+    broker.start()
+    with connect(broker.bootstrap) as client:
+        until(lambda: not client.admin.groups(), WITHIN_S, "no group is left", pause_s=0.2)
+    until(lambda: broker.log.read_text().count("have expired (8)") == 90, WITHIN_S, broker.tail)
+    assert broker.log.read_text().count("run-") == 90
+
+
 def test_the_node_says_what_retention_has_deleted_and_what_stalls_it(broker: Broker) -> None:
     with connect(broker.bootstrap) as client, client.producer() as producer:
         for topic, days in (("old", 30), ("large", 0), ("ahead", -365), ("skewed", -0.1), ("kept", -365)):
