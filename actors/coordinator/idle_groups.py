@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import heapq
 import math
+import sys
 from collections.abc import Collection, Iterable
 from functools import lru_cache
 
@@ -29,13 +30,13 @@ IDLE_MAX = 50_000
 OFFSETS_PER_COUNT = 10
 # Health warns above this share of the limit.
 WARNING_SHARE = 0.8
-# The most groups without members in metrics and in the console's list: idle ones, and others.
+# The most groups without members in metrics and in the console's list: idle ones of a partition, others of all.
 LISTED_IDLE, LISTED_RECENT = 100, 20_000
 
 # How often a group has run. A group that only commits, and never had members, does not show that.
 ONCE, UNKNOWN, REPEATEDLY = range(3)
-# One member's join and leave raise the generation or epoch to this.
-_EPOCH_AFTER_ONE_RUN = 2
+# A join and a leave each raise the generation or epoch, and kafka-python joins twice. Two runs reach at least 4.
+_EPOCH_AFTER_ONE_RUN = 3
 
 
 class Traits(msgspec.Struct, frozen=True, gc=False):
@@ -103,22 +104,26 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
     return Summary(traits, max([left_ms, *times]), max(left_ms, min(times, default=0)))
 
 
-def idle_limit(settings: GroupsSection) -> float:
-    """The most idle groups of one partition. A retention that the operator has chosen wins over the default limit."""
+def idle_limit(settings: GroupsSection) -> int:
+    """The most idle groups of the cluster. A retention that the operator has chosen wins over the default limit."""
     is_default = settings.offsets_retention_ms == GroupsSection().offsets_retention_ms
-    return settings.idle_max or (IDLE_MAX if is_default else math.inf)
+    return settings.idle_max or (IDLE_MAX if is_default else sys.maxsize)
 
 
 class Survey:
-    """One pass over all groups, at the time ``now_ms``. Call ``add`` for each, and then ``finish``."""
+    """One pass over all groups, at the time ``now_ms``. Call ``add`` for each, and then ``finish``.
 
-    def __init__(self, settings: GroupsSection, now_ms: int) -> None:
+    Each of the offsets topic's ``partitions`` has an equal share of the limits.
+    """
+
+    def __init__(self, settings: GroupsSection, now_ms: int, partitions: int = 1) -> None:
         self.unlisted: dict[str, Summary] = {}
         """The groups that are left out of metrics, for as long as they have this summary."""
         self.surplus: dict[str, Summary] = {}
         """The groups that must go, if they still have this summary."""
         self.warning: str = ""
-        self._limit, self._now_ms = idle_limit(settings), now_ms
+        self._limit, self._now_ms = math.ceil(idle_limit(settings) / partitions), now_ms
+        self._recent_max = math.ceil(LISTED_RECENT / partitions)
         self._count = 0
         # Two heaps. The group that is least likely to return comes first.
         self._idle: list[tuple[int, int, str, Summary]] = []
@@ -130,7 +135,7 @@ class Survey:
             return
         if not summary.is_idle(self._now_ms):
             heapq.heappush(self._recent, (summary.used_ms, group, summary))
-            if len(self._recent) > LISTED_RECENT:
+            if len(self._recent) > self._recent_max:
                 _, group, summary = heapq.heappop(self._recent)
                 self.unlisted[group] = summary
         elif is_receipt(group) or group.startswith(REDRIVE_PREFIX):
@@ -143,8 +148,9 @@ class Survey:
         """Choose among the idle groups."""
         if self._count > WARNING_SHARE * self._limit:
             self.warning = (
-                f"idle groups fill {self._count:,} of the {self._limit:,} places of groups.idle_max. Above that limit "
-                "groups lose their offsets, first those that ran only once: delete unused groups, or raise the limit"
+                f"idle groups fill {self._count:,} of the {self._limit:,} places of groups.idle_max in a partition of "
+                "__consumer_offsets. Above that limit groups lose their offsets, first those that ran only once: "
+                "delete unused groups, or raise the limit"
             )
         while self._count > self._limit or len(self._idle) > LISTED_IDLE:
             _, _, group, summary = heapq.heappop(self._idle)

@@ -205,9 +205,10 @@ class GroupsSection(Section, frozen=True, kw_only=True):
     offsets_retention_ms: Annotated[int, Meta(ge=1)] = 400 * 24 * 3600 * 1000
     """How long committed offsets are kept in a group without members, or for a topic that no member subscribes to."""
     idle_max: Annotated[int, Meta(ge=0, le=INT_MAX)] = 0
-    """The most groups in one partition of ``__consumer_offsets`` that were not used for over seven days. A group counts
-    once for each ten offsets. Above the limit, groups lose their offsets: first those that ran only once, the oldest
-    first. Receipts, redrives and queues stay. 0: 50,000, or no limit if ``offsets_retention_ms`` is not the default."""
+    """The most groups that were not used for over seven days. Each partition of ``__consumer_offsets`` has an equal
+    share. A group counts once for each ten offsets. Above the limit, groups lose their offsets: first those that ran
+    only once, the oldest first. Receipts, redrives and queues stay. 0: 50,000, or no limit if ``offsets_retention_ms``
+    is not the default."""
     consumer_session_timeout_ms: Milliseconds = 45_000
     """The default session timeout of groups with the consumer protocol (KIP-848)."""
     consumer_heartbeat_interval_ms: Milliseconds = 5_000

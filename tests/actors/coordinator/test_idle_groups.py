@@ -75,9 +75,19 @@ def test_the_limit_drops_first_the_groups_that_ran_once_and_never_receipts_redri
     assert f"5 of the {limit} places" in index.survey.warning
 
 
+def test_the_partitions_of_the_offsets_topic_share_the_limit() -> None:
+    index = indexed(idle_max=16)
+    for days in (8, 9, 10):
+        add(index, f"run-{days}", days)
+    survey = Survey(index.settings, NOW.wall_ms, partitions=8)
+    finish(index.add_to_survey(survey, list(index.groups)))
+    finish(survey.finish())
+    assert list(survey.surplus) == ["run-10"]
+
+
 def test_a_retention_that_the_operator_has_set_wins_over_the_default_limit() -> None:
     assert idle_limit(GroupsSection()) == 50_000
-    assert idle_limit(GroupsSection(offsets_retention_ms=30 * DAY_MS)) == float("inf")
+    assert idle_limit(GroupsSection(offsets_retention_ms=30 * DAY_MS)) > 2**31
     assert idle_limit(GroupsSection(offsets_retention_ms=30 * DAY_MS, idle_max=5)) == 5
 
 
