@@ -14,6 +14,7 @@ from .loading import Loaded, load
 # The Dockerfile sets this variable to the path of its volume.
 VOLUME = "LOGEION_IMAGE_VOLUME"
 DATA_DIR = "node.data_dir"
+_META = "meta.properties"
 _LISTENER = {"listeners.bind": ["0.0.0.0"], "listeners.advertise": "127.0.0.1"}
 # Where Apache's, Confluent's, Bitnami's and Wurstmeister's images keep their data.
 _KAFKA_DIRS = ("/tmp/kraft-combined-logs", "/tmp/kafka-logs", "/var/lib/kafka/data", "/bitnami/kafka/data", "/kafka")
@@ -40,18 +41,17 @@ def load_with_image(
     origin, named = loaded.origins[DATA_DIR], loaded.config.node.data_dir
     if image_command or (origin == "default" and not os.path.lexists(named) and not os.access(".", os.W_OK)):
         loaded = load(file, environment, flags, {DATA_DIR: volume, **(_LISTENER if opens_listener else {}), **defaults})
-    elif origin == "default" and not _is_within(named, volume) and _mount_of(named) is None:
-        loaded.warnings.append(
-            f"the data is in {os.path.abspath(named)}, which is deleted with the container: add --data {volume}"
-        )
-    if image_command and origin.startswith("environment") and _holds_other_data(volume, named):
-        # Up to 0.3.0, the image's command overrode the variable.
-        config = replace(loaded.config, node=replace(loaded.config.node, data_dir=volume))
-        loaded = replace(loaded, config=config, origins={**loaded.origins, DATA_DIR: "default"})
-        loaded.warnings.append(
-            f"{origin} has no effect, because {volume} holds a node's data: stop the node, and move it all to {named}"
-        )
+    if image_command and origin.startswith("environment"):
+        chosen, reason = _choose_directory(named, volume)
+        if reason:
+            config = replace(loaded.config, node=replace(loaded.config.node, data_dir=chosen))
+            loaded = replace(loaded, config=config, origins={**loaded.origins, DATA_DIR: "default"})
+            loaded.warnings.append(f"{origin} names {named}, but the data is in {chosen}, because {reason}")
     used = loaded.config.node.data_dir
+    if (image_command or origin == "default") and not _is_within(used, volume) and _mount_of(used) is None:
+        loaded.warnings.append(
+            f"the data is in {os.path.abspath(used)}, which is deleted with the container: mount a volume there"
+        )
     loaded.warnings.extend(
         f"Kafka's volume at {mount} is not used: the data is in {used}. Mount a named volume there, or the next "
         "container may start without data"
@@ -69,9 +69,41 @@ def is_mounted_secret(name: str) -> bool:
         return False
 
 
-def _holds_other_data(volume: str, named: str) -> bool:
-    has_data = os.path.exists(os.path.join(volume, "meta.properties"))
-    return has_data and not (os.path.exists(named) and os.path.samefile(volume, named))
+def _choose_directory(named: str, volume: str) -> tuple[str, str]:
+    """The data directory of the image's command, and the reason if that is not the variable's.
+
+    Up to 0.3.0 that command ignored the variable. Such a container must still start, and keep its data.
+    """
+    if os.path.exists(named) and os.path.exists(volume) and os.path.samefile(named, volume):
+        return named, ""
+    if os.path.exists(os.path.join(volume, _META)):
+        return volume, "that directory holds a node's data: stop the node, and move all its files"
+    if _may_hold_node(named):
+        return named, ""
+    chosen, reason = named, ""
+    subfolder = os.path.join(named, "logeion")
+    if _may_hold_node(subfolder):
+        return subfolder, "that folder holds a node's data"
+    if os.path.exists(os.path.join(named, _META)):
+        chosen, reason = subfolder, f"{named} has Kafka's files"
+    path = Path(chosen).absolute()
+    nearest = next(parent for parent in (path, *path.parents) if os.path.lexists(parent))
+    if not (os.path.isdir(nearest) and os.access(nearest, os.W_OK)):
+        return volume, f"uid {os.geteuid()} cannot write {nearest}. The next container may start without data"
+    return chosen, reason
+
+
+def _may_hold_node(directory: str) -> bool:
+    """Whether a node's data is here, or cannot be ruled out. No empty directory may take its place."""
+    try:
+        with open(os.path.join(directory, _META), "rb") as file:
+            head = file.read(4096)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    except OSError:
+        return True
+    # A file that is neither ours nor Kafka's is damaged.
+    return b"logeion.format" in head or b"version=" not in head
 
 
 def _kafka_mounts(environment: Mapping[str, str]) -> Iterator[str]:

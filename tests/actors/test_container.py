@@ -15,6 +15,7 @@ from logeion.actors.metadata.image import MetadataImage
 from logeion.actors.settings.addresses import advertised
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.container import VOLUME
+from logeion.actors.storage import identity
 from logeion.actors.tree import command, options
 from logeion.cli.node.up import up
 from logeion.console import probe
@@ -40,7 +41,7 @@ def start(volume, monkeypatch):
     def load(words, *, writable=False, mounts=(), **variables):
         loaded = []
         with monkeypatch.context() as patch:
-            patch.setattr(os, "access", lambda path, mode: writable or mode != os.W_OK)
+            patch.setattr(os, "access", lambda path, mode: writable or mode != os.W_OK or str(path) in mounts)
             patch.setattr(os.path, "ismount", lambda path: str(path) in ("/", "/tmp", str(volume), *mounts))
             patch.setattr(command, "run", lambda flags: loaded.append(options.settings(flags)))
             CliRunner().invoke(up, words, env=variables, catch_exceptions=False)
@@ -61,8 +62,8 @@ def test_the_defaults_hold_under_the_images_command_and_under_a_users(start, vol
 
 
 def test_variables_and_a_file_override_the_defaults(start, volume, tmp_path):
-    loaded = start(OWN, LOGEION_NODE__DATA_DIR="/data", LOGEION_LISTENERS__PORT="19092")
-    assert places(loaded) == ("/data", ["0.0.0.0"], "127.0.0.1:19092") and not loaded.warnings
+    loaded = start(OWN, mounts=[str(tmp_path)], LOGEION_NODE__DATA_DIR="data", LOGEION_LISTENERS__PORT="19092")
+    assert places(loaded) == ("data", ["0.0.0.0"], "127.0.0.1:19092") and not loaded.warnings
     (tmp_path / "node.toml").write_text('[listeners]\nbind = ["127.0.0.2"]\nadvertise = "kafka"')
     assert places(start(["--config", "node.toml"])) == (str(volume), ["127.0.0.2"], "kafka:9092")
 
@@ -86,14 +87,43 @@ def test_a_node_of_a_cluster_gets_only_the_directory(volume, monkeypatch):
 def test_an_upgrade_keeps_the_data_that_the_earlier_image_wrote_despite_the_variable(start, volume):
     (volume / "meta.properties").touch()
     loaded = start(OWN, LOGEION_NODE__DATA_DIR="/data")
-    assert loaded.config.node.data_dir == str(volume) and "DATA_DIR has no effect" in loaded.warnings[0]
+    assert loaded.config.node.data_dir == str(volume) and "holds a node's data" in loaded.warnings[0]
     assert not start(OWN, LOGEION_NODE__DATA_DIR=f"{volume}/").warnings
+
+
+KAFKAS, OURS = "version=1\nnode.id=1\n", identity.text(identity.Identity(node=1, directory_id="a"))
+
+
+@pytest.mark.parametrize(
+    ("files", "writable", "used"),
+    [
+        ({}, False, "volume"),
+        ({"data": KAFKAS}, False, "volume"),
+        ({"data": KAFKAS}, True, "data/logeion"),
+        ({"data/logeion": OURS}, True, "data/logeion"),
+        ({"data": KAFKAS, "data/logeion": OURS}, False, "data/logeion"),
+        ({"data": OURS}, False, "data"),
+        ({"data": ""}, True, "data"),
+    ],
+)
+def test_an_unusable_directory_is_replaced_unless_it_holds_a_nodes_data(start, tmp_path, files, writable, used):
+    for folder, text in files.items():
+        (tmp_path / folder).mkdir(parents=True)
+        (tmp_path / folder / identity.NAME).write_text(text)
+    loaded = start(OWN, writable=writable, LOGEION_NODE__DATA_DIR=str(tmp_path / "data"))
+    assert loaded.config.node.data_dir == str(tmp_path / used)
+    assert any("DATA_DIR names" in warning for warning in loaded.warnings) == (used != "data")
+    assert any("deleted with the container" in warning for warning in loaded.warnings) == (used != "volume")
+
+
+def test_an_empty_variable_leaves_the_data_in_the_images_volume(start, volume):
+    assert start(OWN, LOGEION_NODE__DATA_DIR="").config.node.data_dir == str(volume)
 
 
 @pytest.mark.parametrize("mount", ["/var/lib/kafka/data", "/bitnami", "/logs"])
 def test_a_volume_of_kafka_gets_a_warning_while_it_is_unused(start, mount):
     for variables, count in (({}, 1), ({"LOGEION_NODE__DATA_DIR": f"{mount}/logeion"}, 0)):
-        warnings = start(OWN, mounts=[mount], KAFKA_LOG_DIRS="/logs/a,/logs/b", **variables).warnings
+        warnings = start(OWN, writable=True, mounts=[mount], KAFKA_LOG_DIRS="/logs/a,/logs/b", **variables).warnings
         assert sum(f"volume at {mount} is not used" in warning for warning in warnings) == count
 
 
