@@ -112,4 +112,8 @@ def test_the_console_takes_a_name_with_a_colon_for_a_user_and_passes_the_warning
     ) as http:
         assert "super user" in http.post("acl/create", json={"acls": acls}).json()["warnings"][0]
         assert "users_file" in http.post("user/delete", json={"name": "root", "confirm": "root"}).json()["warnings"][0]
-    assert [acl.principal for acl in admin.acls()] == ["User:root", "User:urn:a"]
+        admin.create_acls([Acl(**acls[1])])
+        http.post("acl/delete", json={"acls": acls[1:]}).raise_for_status()
+        assert [acl.principal for acl in admin.acls()] == ["User:root", "User:urn:a"]
+        assert [http.post("acl/delete", json={"acls": acls}).status_code for _ in range(2)] == [200, 404]
+    assert admin.acls() == []

@@ -117,6 +117,10 @@ def _acls_of(call: Call) -> tuple[list[ExactAcl], str]:
     return named, "; ".join(texts)
 
 
+def _with_guessed_principal(acl: Acl) -> Acl:
+    return replace(acl, principal=guess_principal(acl.principal))
+
+
 async def create_acls(kafka: Kafka, call: Call) -> object:
     """``/api/acl/create``."""
     named, text = _acls_of(call)
@@ -127,8 +131,7 @@ async def create_acls(kafka: Kafka, call: Call) -> object:
             raise HttpError(400, f"no client has the host {acl.host!r}", "write an IP address or a network")
 
     async def work(cluster: Cluster) -> list[str]:
-        meant = [replace(acl, principal=guess_principal(acl.principal)) for acl in named]
-        return await access.create_acls(Admin(cluster), meant)
+        return await access.create_acls(Admin(cluster), map(_with_guessed_principal, named))
 
     warnings = await kafka.change(call, work, "acls_created", f"created ACLs ({text})", in_parts=len(named) > 1)
     return {"warnings": warnings} if warnings else {}
@@ -139,7 +142,10 @@ async def delete_acls(kafka: Kafka, call: Call) -> object:
     named, text = _acls_of(call)
 
     async def work(cluster: Cluster) -> None:
-        if not await Admin(cluster).delete_acls(named):
+        deleted = await Admin(cluster).delete_acls(named)
+        # The body that has created an ACL also deletes it.
+        meant = [_with_guessed_principal(acl) for acl in set(named).difference(deleted)]
+        if not await Admin(cluster).delete_acls(meant) and not deleted:
             raise HttpError(404, "there is no such ACL")
 
     await kafka.change(call, work, "acls_deleted", f"deleted ACLs ({text})")
