@@ -21,8 +21,8 @@ from ..metadata.image import Key, MetadataImage
 from ..runtime.cluster.group_positions import find_offsets, find_owners
 
 STUCK_S = STUCK_MS / 1000
-# A consumer is behind if a record waits this long for its commit: twice the default interval of commits.
-BEHIND_S = 10.0
+# Clients' default interval of commits. A consumer is behind if a record waits twice as long for its commit.
+COMMIT_S, BEHIND_S = 5.0, 10.0
 # After a longer absence, a member begins a new run and is no further attempt. Kubernetes waits up to five minutes.
 NEW_RUN_S = 600.0
 # How long missed offsets, and the absence of a young service, are shown.
@@ -53,6 +53,8 @@ class _Partition:
     goal_at: float = math.inf
     # The last two commits that came without a member.
     standalone_at: tuple[float, float] = (-math.inf, -math.inf)
+    # Whether the members commit here without an assignment, as processors do for their further inputs.
+    indirect: bool = False
     read_to: int = 0
     missed: int = 0
     missed_to: int = 0
@@ -75,11 +77,11 @@ class _Partition:
     def end_standstill(self) -> None:
         self.standstill_at, self.assigned_s, self.attempts = None, 0.0, 0
 
-    def count_missed(self, committed: int | None, log: LogEnds, now: float) -> int:
+    def count_missed(self, committed: int | None, log: LogEnds, now: float, *, had_members: bool) -> int:
         """The offsets that were newly deleted unread. A running consumer may have read more than it has committed."""
         if now >= self.missed_until:
             self.missed = 0
-        was_read = self.assigned or self.is_standalone(now)
+        was_read = had_members or self.assigned or self.is_standalone(now)
         position = committed if was_read else self.committed
         if position is None or (was_read and not self.is_behind(now)):
             return 0
@@ -180,12 +182,14 @@ class _Group:
             if (log := logs.get(key)) is None:
                 partition.assigned_at = now if partition.assigned else partition.assigned_at
                 continue
-            if missed := partition.count_missed(offsets.get(key), log, now):
+            if missed := partition.count_missed(offsets.get(key), log, now, had_members=self.members > 0):
                 self.unreported[image.topics[key[0]].name] += missed
             has_backlog = partition.is_behind(now) and offsets.get(key, 0) < partition.end - log.trailing
             moved = partition.take_offsets(offsets.get(key), log, now, elapsed)
             if key in readers or unassigned:
                 partition.take_member(readers.get(key), now, elapsed)
+            elif moved and not partition.assigned and (group.members or self.members):
+                partition.indirect = True
             elif moved and not partition.assigned:
                 partition.standalone_at = (partition.standalone_at[1], now)
             elif group.members and partition.attempts and partition.member is None:
@@ -210,9 +214,10 @@ class _Group:
 
     def measure_absence(self, now: float) -> float:
         """How long the group has had no members, if it usually has some; otherwise 0."""
-        is_service = self.present_s >= max(STUCK_S, (self.present_at - self.first_present_at) / 2) and any(
-            partition.member and not partition.member.is_command for partition in self.partitions.values()
-        )
+        read = [known for known in self.partitions.values() if known.member and not known.member.is_command]
+        # A short run is a job's, unless it has ended in a standstill.
+        has_settled = self.present_s >= STUCK_S or any(known.assigned_s > COMMIT_S for known in read)
+        is_service = bool(read) and has_settled and self.present_s >= (self.present_at - self.first_present_at) / 2
         absent_s = now - self.present_at
         return absent_s if is_service and absent_s < max(SHOWN_S, self.present_s) else 0.0
 
@@ -318,6 +323,8 @@ class GroupWatch:
             history = partition.make_history(now)
             if offsets.get(key) != partition.committed:
                 history = history.without_standstill()
+            if partition.indirect and group.members:
+                history = replace(history, standalone=True)
             histories.append((*key, history))
         absent_s = 0.0 if group.members else watched.measure_absence(now)
         usually_present = watched.present_s > max(0.0, now - watched.first_present_at) / 3

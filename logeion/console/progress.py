@@ -60,7 +60,7 @@ class History(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     # Whether the group stands just before an open transaction.
     at_transaction: bool = False
     last_member: Member | None = None
-    # Whether a consumer that is no member commits here.
+    # Whether a consumer commits here although the partition is not assigned to it.
     standalone: bool = False
     # Only markers and aborted records lay between the committed offset and this one.
     read_to: int = 0

@@ -233,6 +233,16 @@ def a_consumer_without_membership(story):
     assert {row.progress for row in story.verdicts} == {"working"}
 
 
+@expects()
+def a_processor_commits_an_unassigned_input_and_trims_it_at_once(story):
+    story.join(partitions=(0,))
+    story.run(100, write=(0, 0))
+    story.start = 10
+    story.run(STEP_S, read=(10, 10))
+    story.run(STEP_S)
+    assert {row.progress for row in story.verdicts} == {"working"}
+
+
 @expects("stuck", "GroupStuck")
 def one_partition_hangs(story):
     story.serve(MINUTE)
@@ -275,6 +285,14 @@ def a_service_stays_away_for_longer_than_it_ran(story):
     story.serve(HOUR)
     story.leave()
     story.run(3 * HOUR)
+
+
+@expects("no_consumer")
+def a_new_consumer_hangs_and_is_soon_expelled(story):
+    story.serve(STEP_S)
+    story.run(2 * STEP_S)
+    story.leave()
+    story.run(2 * MINUTE)
 
 
 @expects("blocked", "GroupBlocked")
