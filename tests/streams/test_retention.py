@@ -23,6 +23,7 @@ from tests.harness.polling import until
 from tests.streams.scene import WAIT_S, Scene
 
 COMPACT = {"cleanup.policy": "compact"}
+WEEKLY = {"retention.ms": str(7 * DAY)}
 
 
 class Lookups:
@@ -74,7 +75,7 @@ def test_a_quiet_table_is_complete_while_its_broker_answers(connected: bool) -> 
 def test_an_everywhere_table_under_retention_warns_and_keeps_its_file(
     scene: Scene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    lookups = Lookups(scene, {}, everywhere=True)
+    lookups = Lookups(scene, WEEKLY, everywhere=True)
     assert lookups.ask() == "kept" and caplog.text.count("cleanup.policy=compact") == 1
     scene.send(lookups.rows, "bc")
     scene.admin.delete_records(lookups.rows.name, 0, 1)
@@ -107,7 +108,7 @@ def test_a_table_that_has_missed_a_tombstone_says_so_on_any_host(
 def test_writers_warn_once_of_records_that_are_due(scene: Scene, caplog: pytest.LogCaptureFixture) -> None:
     harmless = [COMPACT, {"retention.ms": "-1"}, {"retention.ms": str(9 * DAY)}]
     sinks: list[Topic[Any, Any]] = []
-    for configs in ({}, *harmless, {"message.timestamp.type": "LogAppendTime"}):
+    for configs in (WEEKLY, *harmless, {"message.timestamp.type": "LogAppendTime"}):
         sinks.append(Topic(f"{scene.name}-{len(sinks)}"))
         scene.admin.create_topic(sinks[-1].name, partitions=1, configs=configs)
     counter, old_ms = scene.counter(), wall_ms() - 8 * DAY
@@ -125,7 +126,7 @@ def test_writers_warn_once_of_records_that_are_due(scene: Scene, caplog: pytest.
 @pytest.mark.second_tier
 def test_the_checks_need_no_permission(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     with secured_broker() as broker, logeion.connect(**broker.admin) as client, Scene("", client, tmp_path) as scene:
-        lookups, user, sink = Lookups(scene, {}, everywhere=True), broker.user("ada"), Topic(f"{scene.name}-out")
+        lookups, user, sink = Lookups(scene, WEEKLY, everywhere=True), broker.user("ada"), Topic(f"{scene.name}-out")
         lookups.processor.on(lookups.questions)(lambda record, task: task.send(sink, b""))
         needed = [("create", "topic"), ("read", "topic"), ("write", "topic"), ("read", "group")]
         client.admin.create_acls(
