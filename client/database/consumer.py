@@ -365,7 +365,7 @@ class Member:
             repeats: dict[TopicPartition, list[int]] = {}
             with sql.kept_open():
                 for index, fetched in enumerate(records):
-                    if index and sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now()):
+                    if sql.dialect == "sqlite" and self._write_lock.must_commit(clock.now(), index):
                         left = records[index:]
                         ends = ends | {later.tp: later.offset for later in reversed(left)}
                         break

@@ -6,13 +6,15 @@ import math
 
 PERIOD_S = 1.0
 PAUSE_S = 0.2  # a waiting writer tries again every 0.1 s
+WAIT_MIN_S = 0.05  # a lock that took longer was held by another writer
 
 
 class WriteLockSchedule:
     """Times come from the host's monotonic clock, so all consumers of one file pause together."""
 
     def __init__(self) -> None:
-        self._pause_at = self._began_at = self._locked_at = self._released_at = -math.inf
+        self._pause_at = self._began_at = self._released_at = -math.inf
+        self._yields_until: float | None = None
 
     def on_begin(self, now: float) -> None:
         """A transaction is about to wait for the lock."""
@@ -21,18 +23,19 @@ class WriteLockSchedule:
             self._pause_at = (now // PERIOD_S + 1) * PERIOD_S
 
     def on_locked(self, now: float) -> None:
-        """The transaction has the lock."""
-        self._locked_at = now
+        """The transaction has the lock. If it has waited until a pause, it gives the lock back unused."""
+        end = now - now % PERIOD_S + PAUSE_S
+        self._yields_until = end if now < end and now - self._began_at > WAIT_MIN_S else None
 
-    def must_commit(self, now: float) -> bool:
-        """Whether the transaction must take no further record."""
-        return now >= self._pause_at
+    def must_commit(self, now: float, records: int) -> bool:
+        """Whether a transaction with this number of records must take no further one."""
+        return self._yields_until is not None or (records > 0 and now >= self._pause_at)
 
     def on_commit(self, now: float) -> float:
         """Returns the seconds to pause."""
-        if now < self._pause_at:
+        if self._yields_until is None and now < self._pause_at:
             self._released_at = now
             return 0.0
-        self._released_at, end = -math.inf, self._pause_at + PAUSE_S
-        # A consumer that got the lock only in another one's pause goes on first.
-        return end - now if self._began_at < self._pause_at <= self._locked_at and now < end else PAUSE_S
+        self._released_at = -math.inf
+        # A consumer that has yielded wakes first, so the consumers take turns.
+        return PAUSE_S if self._yields_until is None else max(self._yields_until - now, 0.0)

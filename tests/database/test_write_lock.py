@@ -20,12 +20,15 @@ def test_short_transactions_add_up_to_a_pause_unless_the_lock_was_free_between_t
     schedule = WriteLockSchedule()
     times = [(7.1, 7.5), (7.5, 7.99), (8.01, 8.1), (8.3, 8.9), (9.5, 9.6)]
     assert [pause_after(schedule, began, began, ended) for began, ended in times] == [0, 0, PAUSE_S, 0, 0]
-    assert not schedule.must_commit(9.9) and schedule.must_commit(10)
+    assert [schedule.must_commit(*given) for given in ((9.9, 1), (10, 0), (10, 1))] == [False, False, True]
 
 
 def test_a_waiting_consumer_joins_the_pause_and_goes_on_first():
     assert pause_after(WriteLockSchedule(), 7.2, 7.2, 8.03) == PAUSE_S
-    assert pause_after(WriteLockSchedule(), 7.6, 8.05, 8.08) == pytest.approx(PAUSE_S - 0.08)
+    schedule = WriteLockSchedule()
+    schedule.on_begin(6.6)
+    schedule.on_locked(8.05)
+    assert schedule.must_commit(8.05, 0) and schedule.on_commit(8.08) == pytest.approx(PAUSE_S - 0.08)
 
 
 def test_each_part_of_a_slow_batch_is_committed_with_its_offsets(db, logeion_client, logeion_topic, monkeypatch):
