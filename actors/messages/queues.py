@@ -157,7 +157,7 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
 
     The lag is the sum of ``waiting``, ``locked``, ``delayed`` and ``archiving``. The last are the records whose dead
     letters are not written yet. ``dead`` counts all records that were ever rejected or exhausted. ``deleted``
-    counts the offsets that were deleted undone, and is -1 from a node of 0.3.0.
+    counts the offsets that were deleted undone, and is -1 if that is not known now.
     """
 
     group: str

@@ -225,6 +225,16 @@ class QueueShell(CompanionShell):
             lane.reply(wish.request, m.Acquired(more=True))
         if self.machine is not None:
             self.machine.release_locks(lane, member, self._now_ms())
+            self._pass_markers()
+
+    def _pass_markers(self) -> None:
+        """A worker has left, so no fetch may reach the marker behind its last job."""
+        self._looked = False
+        machine, batches = self._refreshed(), self._batches
+        # This is not worth a download from the tiered store.
+        if machine is not None and machine.start >= batches.state.local_start:
+            batches.begin(machine.end)
+            machine.pass_markers(batches.at)
 
     # Acquiring
 

@@ -216,7 +216,7 @@ class Batches(Component):
                 )
             size = LENGTH_OVERHEAD + header.length
             span = None if void else FileSpan(segment, identity, position, size, first, chunk)
-            page.append(Batch(first, last, span))
+            page.append(Batch(first, last, span, is_marker))
             if offset == end:
                 break
         if hole is not None and not chunk:

@@ -96,7 +96,7 @@ class Account:
             delayed=delayed,
             archiving=archiving,
             dead=self.dead,
-            deleted=self.deleted + (0 if locks is None else max(0, passed - locks)),
+            deleted=self.deleted + max(0, passed - locked) if log and (locks is not None or not passed) else -1,
         )
 
 

@@ -38,6 +38,7 @@ class Batch(msgspec.Struct, frozen=True, gc=False):
     first: int
     last: int
     span: FileSpan | None = None
+    is_marker: bool = False
 
 
 BatchAt = Callable[[int], Batch | None]
@@ -243,6 +244,18 @@ class QueueMachine:
         """Release what this member, or any member, has acquired on this lane. The attempts count."""
         for run in [run for run in self.locked.all if run.lane == lane and member in (None, run.member)]:
             self._release(self.locked.take(run.first, run.last), now_ms)
+
+    def pass_markers(self, batch_at: BatchAt) -> None:
+        """Finish the transaction markers and gaps that are next in turn, or they would later count as deleted jobs."""
+        while True:
+            offset = self.ready.all[0].first if self.ready.all else self.end
+            batch = batch_at(offset)
+            if batch is None or (batch.span is not None and not batch.is_marker):
+                return
+            if self.ready.all:
+                self._finish(self.ready.take(offset, batch.last))
+            else:
+                self._skip_to(batch.last + 1)
 
     def archived(self, first: int, last: int) -> None:
         """The dead letters of these offsets are durable."""

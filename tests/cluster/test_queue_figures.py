@@ -8,6 +8,7 @@ from pathlib import Path
 
 import httpx
 import pytest
+from confluent_kafka import Producer
 from prometheus_client.parser import text_string_to_metric_families
 
 import logeion
@@ -169,3 +170,21 @@ def test_deleted_jobs_are_shown_without_a_worker_and_after_one_has_gone_on(tmp_p
         shown = run_logeion("queue", "describe", name, "-b", broker.bootstrap)
         assert "has deleted 3 unfinished jobs" in shown.stderr
         until(lambda: f"has lost 3 unfinished offsets of {name}-0" in broker.log.read_text(), WITHIN_S)
+
+
+def test_the_marker_behind_the_last_job_is_no_deleted_job(tmp_path):
+    with running_broker(tmp_path) as broker, logeion.connect(broker.bootstrap) as client:
+        name = jobs(client, [])
+        where = logeion.TopicPartition(name, 0)
+        producer = Producer({"bootstrap.servers": broker.bootstrap, "transactional.id": name})
+        producer.init_transactions(WITHIN_S)
+        producer.begin_transaction()
+        producer.produce(name, b"job")
+        producer.commit_transaction(WITHIN_S)
+        client.admin.reset_queue(name, {where: 0})
+        until(lambda: client.admin.queue_backlog(name)[where].lag == 2, WITHIN_S, "the marker")
+        with client.queue(name, group=name, max_jobs=1) as queue:
+            next_job(queue).accept().result()
+        until(lambda: client.admin.queue_backlog(name)[where].lag == 0, WITHIN_S, "an empty queue")
+        client.admin.delete_records(name, 0, 2)
+        assert client.admin.queue_backlog(name)[where].deleted == 0

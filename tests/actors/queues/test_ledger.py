@@ -151,6 +151,8 @@ def test_jobs_that_were_deleted_undone_count_once_before_and_after_a_queue_has_s
     world.fetch(most=10)
     world.ack((0, 3, ACCEPT), (4, 6, RELEASE), (7, 7, REJECT))
     world.store()
+    for log, locks in (None, 2), ((25, 30), None):
+        assert world.ledger.accounts[KEY].described(KEY, log, locks, world.now).deleted == -1
     assert count_deleted() == world.machine.trim(25) == 3 + 15
     world.store()
     assert (count_deleted(), world.machine.trim(25)) == (18, 0)
@@ -171,7 +173,10 @@ def test_the_records_keep_their_bytes() -> None:
     progress = m.Progress(9, [m.StoredRange(3, 4, m.ARCHIVING, 2, 0, True)], 1)
     snapshot = records.encode(QueueKey("g", "t", 5), records.Snapshot(7, 6, 6, 1, progress))
     assert snapshot.key == bytes.fromhex("93 a167 a174 05")
-    assert snapshot.value == bytes.fromhex("96 00 07 06 06 01 93 09 91 96 03 04 03 02 00 c3 01")
-    assert records.encode(KEY, records.Update(m.Progress(9))).value == bytes.fromhex("92 01 93 09 90 00")
+    assert snapshot.value == bytes.fromhex("96 00 07 06 06 01 94 09 91 96 03 04 03 02 00 c3 01 00")
+    without_deleted = bytes.fromhex("96 00 07 06 06 01 93 09 91 96 03 04 03 02 00 c3 01")
+    assert records.decode(snapshot.key, without_deleted) == records.decode(snapshot.key, snapshot.value)
+    assert records.encode(KEY, records.Update(m.Progress(9))).value == bytes.fromhex("92 01 94 09 90 00 00")
+    assert records.decode(snapshot.key, bytes.fromhex("92 01 93 09 90 00"))[1] == records.Update(m.Progress(9))
     with pytest.raises(errors.StorageError, match="cannot read"):
         records.decode(snapshot.key, bytes.fromhex("91 02"))
