@@ -22,7 +22,7 @@ async def look_up(unknown_answers: int, answer_s: float, timeout_s: float = 20.0
     cluster, codes = Cluster("127.0.0.1:1", deadline_s=timeout_s), [UnknownTopicOrPartitionError.code] * unknown_answers
 
     async def refresh(topics: Iterable[str] | None = None) -> None:
-        await asyncio.sleep(answer_s)
+        await asyncio.sleep(answer_s)  # nothing may happen
         rows = [apis.MetadataResponseTopic(name=name, error_code=codes.pop() if codes else 0) for name in topics or ()]
         cluster.metadata.apply(apis.MetadataResponse(brokers=BROKERS, topics=rows), everything=False)
 
