@@ -85,7 +85,7 @@ def test_search_and_download_match_the_shown_text(nodes: Cluster, text: str, pla
 def test_a_search_goes_on_until_it_is_stopped_or_finds_something(page: Page, nodes: Cluster) -> None:  # noqa: F811
     topic, encode = nodes.topic(1), parse("AVRO", schema()).encode
     with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
-        for item in ["wanted", *["x" * 700_000] * 7]:
+        for item in ["wanted", *["x" * 700_000] * 33]:
             producer.send(topic, prefix(1) + encode({"item": item}))
     page.route(re.compile("cursor="), lambda route: None)
     page.goto(f'/#/records?topic={topic}&contains="wanted"')
@@ -95,7 +95,22 @@ def test_a_search_goes_on_until_it_is_stopped_or_finds_something(page: Page, nod
     page.unroute_all()
     click(page, "Continue")
     expect(page.locator("td.value code")).to_have_text(['{"item": "wanted"}'])
-    expect(page.locator(".pager")).to_contain_text("6 searched")
+
+
+@pytest.mark.parametrize("order", ["oldest", "newest"])
+def test_the_rounds_and_pages_of_a_search_have_each_match_once(nodes: Cluster, order: str) -> None:
+    topic, encode = nodes.topic(2), parse("AVRO", schema()).encode
+    with logeion.connect(nodes.bootstrap) as client, client.producer() as producer:
+        for number in range(60):
+            item = "x" * 200_000 if number % 3 else f"tea {number}"
+            producer.send(topic, prefix(1) + encode({"item": item}), partition=number % 2)
+    query = {"topic": topic, "contains": '"tea', "order": order, "limit": 7}
+    found, items = {"more": True, "cursor": ""}, []
+    with httpx.Client(base_url=address(nodes), params=query, trust_env=False, timeout=60) as http:
+        while found["more"]:
+            found = http.get("/api/records", params={"cursor": found["cursor"]}).json()
+            items += [json.loads(record["value"]["text"])["item"] for record in found["records"]]
+    assert sorted(items) == sorted(f"tea {number}" for number in range(0, 60, 3))
 
 
 def test_protobuf_without_a_path_is_the_first_message(nodes: Cluster) -> None:
@@ -127,16 +142,23 @@ def test_a_part_past_the_limit_and_a_registry_that_hangs_leave_the_bytes(nodes: 
     assert get("api/records?topic=large&contains=item&partition=0")["records"]
     assert len(get("api/record?topic=large&partition=0&offset=0")["value"]["text"]) == 600_012
 
-    pid = next(actor["pid"] for actor in nodes.actors() if actor["id"] == "registry/1")
-    os.kill(pid, signal.SIGSTOP)
-    try:
-        value = get("api/record?topic=orders&partition=0&offset=0")["value"]
-    finally:
-        with suppress(ProcessLookupError):  # its node may have ended it
-            os.kill(pid, signal.SIGCONT)
+    def get_while_the_registry_hangs(path: str) -> Any:
+        pid = next(actor["pid"] for actor in nodes.actors() if actor["id"] == "registry/1")
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            answer = get(path)
+        finally:
+            with suppress(ProcessLookupError):  # its node may have ended it
+                os.kill(pid, signal.SIGCONT)
+        until(lambda: "rows" in get("api/subjects"), 60, "the registry answers again")
+        until(lambda: "subject" in get(first_record)["value"], 60, "a decoded record")
+        return answer
+
+    first_record = "api/record?topic=orders&partition=0&offset=0"
+    value = get_while_the_registry_hangs(first_record)["value"]
     assert value["hex"] and "does not answer" in value["problem"]
-    until(lambda: "rows" in get("api/subjects"), 60, "the registry answers again")
-    until(lambda: "subject" in get("api/record?topic=orders&partition=0&offset=0")["value"], 60, "a decoded record")
+    found = get_while_the_registry_hangs("api/records?topic=orders&partition=0&contains=long")
+    assert [record["offset"] for record in found["records"]] == [1] and "only as raw bytes" in found["problems"][0]
 
 
 def test_from_a_record_to_the_changes_of_its_schema(page: Page, nodes: Cluster) -> None:  # noqa: F811

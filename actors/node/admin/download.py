@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import AsyncGenerator, AsyncIterator
 from typing import Annotated, NamedTuple
 
@@ -20,6 +22,8 @@ from .kafka import Kafka
 from .offsets import partitions_of
 from .records import read
 
+log: logging.Logger = logging.getLogger(__name__)
+
 # The downloads under way: of all callers, and of one caller.
 DOWNLOADS_MAX = (4, 2)
 # A piece ends after so many bytes, of which each searched record and each batch counts as some.
@@ -28,6 +32,8 @@ PIECE_BYTES, RECORD_COST = 262_144, 128
 PIECE_S = 60.0
 # The line of a binary record is six times as large as the record.
 RECORD_MAX = 8 * 2**20
+# A registry that is busy or restarts is asked again for this long, with this pause.
+REGISTRY_S, AGAIN_S = 8.0, 0.5
 
 
 class Line(NamedTuple):
@@ -62,15 +68,35 @@ async def download(kafka: Kafka, call: Call) -> object:
 async def _pieces(kafka: Kafka, call: Call, query: Range) -> AsyncGenerator[bytes, None]:
     with kafka.cluster(call, "downloads", DOWNLOADS_MAX, PIECE_S) as cluster:
         source, left = _lines(cluster, query, decodes=kafka.schemas.on), query.limit
+        decodes_text = True
         while left and (lines := await kafka.run(cluster, lambda _: anext(source, None))) is not None:
             values = [line.needs_field for line in lines if line.needs_field is not None]
             lacking = await kafka.schemas.without_field(call, values, query.field, query.equals)
             lines = [line for line in lines if line.needs_field not in lacking]
             parts = [part for line in lines for part in line.needs_text]
-            having = await kafka.schemas.find_text(call, parts, query.contains)
+            having = await _find_text(kafka, call, query, parts) if decodes_text else None
+            if having is None:
+                decodes_text, having = False, set()
             kept = [line.content for line in lines if not line.needs_text or having & {*line.needs_text}][:left]
             left -= len(kept)
             yield b"".join(kept)
+
+
+async def _find_text(kafka: Kafka, call: Call, query: Range, parts: list[Whole]) -> set[Whole] | None:
+    """The parts that show the text once they are decoded; None if the registry keeps failing.
+
+    That must not end the download: raw bytes decide most searches, and a binary key may only seem to name a schema.
+    """
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + REGISTRY_S
+    while True:
+        try:
+            return await kafka.schemas.find_text(call, parts, query.contains)
+        except HttpError as error:
+            if loop.time() >= deadline:
+                log.warning("a download of %s searches only raw bytes, and may miss records: %s", query.topic, error)
+                return None
+        await asyncio.sleep(AGAIN_S)
 
 
 async def _lines(cluster: Cluster, query: Range, *, decodes: bool) -> AsyncIterator[list[Line]]:

@@ -8,6 +8,7 @@ from itertools import chain, islice
 from typing import Annotated, Any, Literal
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from logeion.console.access import Need
 from logeion.console.routes import Call, HttpError, Route
@@ -30,6 +31,8 @@ LISTED_BYTES = 256
 # The records that all partitions together send for one request.
 GATHERED_MAX = 4_000
 SEARCH_S = 5.0
+# A text search decodes records in rounds. One request has this many at most, and begins none after this time.
+ROUNDS_MAX, ROUNDS_S = 8, 3.0
 
 Offsets = Annotated[str, Meta(pattern=r"^([0-9]{1,9}:[0-9]{1,18}(,[0-9]{1,9}:[0-9]{1,18})*)?$", max_length=4096)]
 
@@ -80,13 +83,41 @@ class RecordsApi:
             problems.append(f"only the first {PARTITIONS_MAX} partitions are searched; choose a partition")
         answers = {number: result for number, result in results.items() if not isinstance(result, str)}
         if query.contains:
-            problems += await self._filter_by_text(call, query.contains, answers)
+            problems += await self._search_text(call, topic, query, searches, answers)
         if query.field:
             await self._sift(call, query, [answer.found for answer in answers.values()])
         page = merged(query, answers)
         page["records"] = await self._schemas.decoded(call, topic.name, page["records"], LISTED_BYTES)
         may = self._users.on_topic(call, topic.name)
         return {**page, "partitions": len(topic.partitions), "problems": problems, "may": may}
+
+    async def _search_text(
+        self, call: Call, topic: Topic, query: RecordsQuery, searches: list[Search], answers: dict[int, m.LogSearched]
+    ) -> list[str]:
+        """Filter the answers by the text, and search on where undecided records have filled them. Returns problems."""
+        loop, latest = asyncio.get_running_loop(), answers
+        deadline = loop.time() + ROUNDS_S
+        problems = await self._filter_by_text(call, query.contains, answers)
+        for _ in range(ROUNDS_MAX - 1):
+            rests = [
+                replace(wanted, low=answer.found.low, high=answer.found.high)
+                for wanted in searches
+                if (answer := latest.get(wanted.partition))
+                and answer.found.undecided
+                and _has_room(answers[wanted.partition].found, wanted)
+            ]
+            if not rests or loop.time() >= deadline:
+                break
+            # The cursor of a partition that fails stays, so the next request names the error.
+            results = await self._search_all(topic, rests, query.time_ms)
+            latest = {number: result for number, result in results.items() if not isinstance(result, str)}
+            problems += await self._filter_by_text(call, query.contains, latest)
+            for number, further in latest.items():
+                found = answers[number].found
+                found.low, found.high = further.found.low, further.found.high
+                found.records += further.found.records
+                found.searched += further.found.searched
+        return list(dict.fromkeys(problems))
 
     async def _filter_by_text(self, call: Call, text: str, answers: dict[int, m.LogSearched]) -> list[str]:
         """Remove the undecided records that lack the text once they are decoded. Returns what was not searched."""
@@ -188,6 +219,12 @@ def _searches(query: RecordsQuery, numbers: list[int], whole_bytes: int) -> list
         )
         for number in numbers
     ]
+
+
+def _has_room(found: Found, wanted: Search) -> bool:
+    """Whether offsets are left, and the matches so far are within the limits of one search."""
+    size = sum(part.size for record in found.records for part in (record.key, record.value) if part and part.whole)
+    return found.low < found.high and len(found.records) < wanted.limit and size < wanted.whole_bytes // 2
 
 
 def merged(query: RecordsQuery, answers: dict[int, m.LogSearched]) -> dict[str, Any]:
