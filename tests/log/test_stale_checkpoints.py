@@ -119,3 +119,20 @@ def test_a_start_lowers_a_recovery_point_above_the_end() -> None:
     append(open_log(disk), b"never synced")
     disk.crash_host("zeroed", "kept")
     assert records_of(open_log(disk)) == {0: b"kept"}
+
+
+def test_a_truncation_syncs_the_synced_end_that_a_killed_process_has_lowered() -> None:
+    log = open_log(disk := MemoryDisk())
+    log.become_leader(1)
+    append(log, b"kept")
+    append(log, b"removed")
+    log.sync()
+    log.durability.raise_saved_end()
+    disk.sync_all(str(DIRECTORY))
+    disk.names[log.store.path(names.SYNCED_END)].write(0, checkpoints.encode_synced_end(1))
+    disk.crash_process()
+    log = open_log(disk)
+    log.truncate(1)
+    disk.crash_host("lost", "kept")
+    found = Log.open(DIRECTORY, log.config, files=disk, now_ms=NOW, replicated=True)
+    assert records_of(found) == {0: b"kept"}

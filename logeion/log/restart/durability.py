@@ -263,12 +263,14 @@ class Durability:
         self._found_end = min(self._found_end, end)
         if self.doubt is not None:
             self.doubt = (self.doubt[0], min(self.doubt[1], end)) if self.doubt[0] < end else None
-        self.lower_saved_end(end)
+        if self.saved_end > end:
+            self.lower_saved_end(end)
 
     def lower_saved_end(self, end: int) -> None:
         """To be called before a cut: a log that ends below ``synced-end`` is damaged. Raises ``StorageError``."""
-        if self.saved_end > end:
-            self._save_end(end)
+        # Also if the file is low enough: an earlier process may have lowered it, and died before the sync.
+        if self.saved_end >= 0:
+            self._save_end(min(end, self.saved_end))
 
     def raise_saved_end(self) -> None:
         """Raise ``synced-end`` to the offset up to which the segments are on the device now."""
@@ -286,7 +288,7 @@ class Durability:
         fd = self._store.open_write(names.SYNCED_END, create=self.saved_end < 0)
         try:
             self._store.write(fd, names.SYNCED_END, [checkpoints.encode_synced_end(end)], 0)
-            if end < self.saved_end:
+            if end <= self.saved_end:
                 self._store.sync(fd, names.SYNCED_END)
         finally:
             self._store.files.close(fd)
