@@ -119,3 +119,27 @@ def test_a_log_of_an_earlier_release_gets_the_mount_id_at_its_first_start_with_r
         open_on(disk)
     disk.crash_host("lost", "lost")
     assert has_to_be_checked(disk, str(DIRECTORY))
+
+
+@pytest.mark.parametrize("rebooted", [False, True])
+@pytest.mark.parametrize("copied", [30, 65], ids=["half a header", "half a batch"])
+def test_a_copy_of_a_running_log_may_end_inside_a_batch(copied: int, rebooted: bool) -> None:
+    disk, log = fill_volume()
+    log.durability.raise_saved_end()
+    disk.names[SEGMENT].cut(log.position_of(2)[1] + copied)
+    disk.device.is_remote = not rebooted
+    disk.crash_host("kept", "kept")
+    assert list(records_of(open_on(disk)).values()) == SYNCED[:2]
+
+
+@pytest.mark.parametrize("rebooted", [False, True])
+@pytest.mark.parametrize("offset", range(len(SYNCED)))
+def test_a_wrong_length_of_a_synced_batch_is_not_taken_for_the_end_of_a_copy(offset: int, rebooted: bool) -> None:
+    disk, log = fill_volume()
+    log.durability.raise_saved_end()
+    at = log.position_of(offset)[1]
+    disk.device.is_remote = not rebooted
+    disk.crash_host("kept", "kept")
+    disk.names[SEGMENT].data[at + 9] ^= 1
+    with pytest.raises(DamageError, match="in synced records"):
+        open_on(disk)

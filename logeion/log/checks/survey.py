@@ -10,14 +10,16 @@ import errno
 import re
 from bisect import bisect_right
 from collections.abc import Iterator
+from dataclasses import replace
 from itertools import islice
 from typing import NamedTuple
 
-from logeion.wire.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader
-from logeion.wire.errors import StorageError
+from logeion.wire.batch import HEADER_SIZE, LENGTH_OVERHEAD, BatchHeader, read_header, verify_crc
+from logeion.wire.errors import CorruptMessageError, StorageError
 
 from ..config import LONG_MAX, LogConfig
 from ..disk import gaps, tier_file
+from ..disk.segment import Segment
 from ..disk.store import Store, failed
 from ..disk.walk import Walk
 from ..formats import checkpoints, names
@@ -342,6 +344,23 @@ def damage_at_start(store: Store, config: LogConfig) -> str:
             kept = not survey.crashed and found.what != _TORN
             return str(found) if inside or kept or found.start < survey.certain or found.epoch is not None else ""
     return ""
+
+
+def has_wrong_length(store: Store, config: LogConfig, base: int, walk: Walk) -> bool:
+    """Whether the batch that has ended this walk only looks torn: a sound batch follows it, or its CRC is right."""
+    survey = Survey(store, config)
+    size = survey.size(base)
+    if any(isinstance(found, Hole) and found.stop < size for found in Sieve(survey, base).run(walk.next_offset)):
+        return True
+    rest = size - walk.position
+    if not HEADER_SIZE <= rest <= config.max_message_bytes:
+        return False
+    batch = Segment(store, base).read(walk.position, rest)
+    try:
+        verify_crc(batch, replace(read_header(batch), length=rest - LENGTH_OVERHEAD))
+    except CorruptMessageError:
+        return False
+    return True
 
 
 def damage_in_range(store: Store, walk: Walk, offset: int, epochs: EpochCache, *, compact: bool) -> str:

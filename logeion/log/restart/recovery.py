@@ -19,12 +19,14 @@ from __future__ import annotations
 import struct
 from collections.abc import Callable
 from dataclasses import dataclass, field
+from functools import partial
 
 from sortedcontainers import SortedDict
 
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import MalformedError, StorageError
 
+from ..checks.survey import has_wrong_length
 from ..config import LogConfig
 from ..disk import tier_file
 from ..disk.files import Entry
@@ -103,12 +105,6 @@ class _Stop:
     def check_from(self) -> int:
         """The offset from which on CRCs are checked if pages may be lost."""
         return self.trusted if self.host_crash else max(self.trusted, self.saved_end)
-
-    def is_damage(self, walk: Walk) -> bool:
-        """Whether this walk has ended at a fault that lost pages do not explain."""
-        # An operator has accepted the cut after a failed sync. A copy from a running host may end inside any batch.
-        excused = self.sync_failed or (self.rebooted and walk.fault == "torn")
-        return bool(walk.fault) and walk.next_offset < max(self.check_from, 0 if excused else self.synced)
 
 
 @dataclass
@@ -413,12 +409,12 @@ class Recovery:
             walk = segment.rebuild_indexes(
                 self._config.index_interval_bytes,
                 check_from=stop.check_from,
-                is_damage=stop.is_damage,
+                is_damage=partial(self._is_damage, stop, segment),
                 on_batch=self._note_batch,
             )
             end = walk.next_offset
             if walk.fault or walk.position < segment.size:
-                if stop.is_damage(walk):
+                if self._is_damage(stop, segment, walk):
                     where = f"below the recovery point {stop.trusted}" if end < stop.trusted else "in synced records"
                     path = self._store.path(segment.name + names.LOG)
                     raise DamageError(
@@ -430,6 +426,16 @@ class Recovery:
                 self._drop(segments, suspects[number + 1 :])
                 return end
         return end
+
+    def _is_damage(self, stop: _Stop, segment: Segment, walk: Walk) -> bool:
+        """Whether this walk has ended at a fault that lost pages do not explain."""
+        if not walk.fault or walk.next_offset < stop.check_from:
+            return bool(walk.fault)
+        # After a failed sync, an operator has accepted the cut.
+        if stop.sync_failed or walk.next_offset >= stop.synced:
+            return False
+        # A copy from a running node may end inside any batch.
+        return walk.fault != "torn" or has_wrong_length(self._store, self._config, segment.base, walk)
 
     def _check_tail(self, segments: SortedDict[int, Segment], listing: _Listing) -> int:
         """Check the last segment from its last index entry on, after a process crash or a clean stop."""
