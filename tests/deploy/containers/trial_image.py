@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.deploy.containers.podman import IMAGE, healthy, inspect, podman
+import logeion
+from tests.deploy.containers.podman import IMAGE, healthy, inspect, logs, podman
 from tests.deploy.containers.shell import Shell, check_node, commands, processes
 from tests.harness.in_process import run, values
 from tests.harness.polling import until
@@ -70,3 +71,36 @@ def test_a_folder_of_the_host_is_refused_with_advice_and_works_for_its_owner(tmp
     podman("run", "-d", "--name=logeion", "--stop-timeout=120", "--user=1000:1000", "--passwd=false", mount, IMAGE)
     until(lambda: healthy("logeion"), 120)
     check_clean_stop()
+
+
+def start(*words: str) -> None:
+    podman("run", "-d", "--replace", "--name=logeion", "--stop-timeout=120", "-p", f"{BOOTSTRAP}:9092", *words)
+    until(lambda: not inspect("logeion")["State"]["Running"] or healthy("logeion"), 120)
+    assert inspect("logeion")["State"]["Running"]
+
+
+def test_a_users_command_runs_under_an_arbitrary_uid_with_a_secret() -> None:
+    podman("secret", "create", "users", "-", input="ann=secret")
+    user = ("--user=1000670000:0", "--passwd=false")
+    # Podman gives a new volume to the container's user. Docker keeps the image's owner.
+    podman("run", "--rm", *user, "--image-volume=ignore", "--entrypoint=touch", IMAGE, "/var/lib/logeion/file")
+    sasl = ("-eLOGEION_SASL__USERS_FILE=/run/secrets/users", "-eLOGEION_LISTENERS__PROTOCOL=SASL_PLAINTEXT")
+    start(*user, "--secret=users", *sasl, IMAGE, "up", "--admin-port=9700")
+    login = {"sasl_mechanism": "SCRAM-SHA-256", "sasl_plain_username": "ann", "sasl_plain_password": "secret"}
+    with logeion.connect(BOOTSTRAP, security_protocol="SASL_PLAINTEXT", **login) as client:
+        client.admin.create_topic("orders")
+    check_clean_stop()
+
+
+def test_a_directory_of_kafka_keeps_the_data_once_it_is_writable_and_is_not_replaced_then(tmp_path: Path) -> None:
+    (tmp_path / "meta.properties").write_text("version=1\nnode.id=1\n")
+    words = (f"--volume={tmp_path}:/data", "-eLOGEION_NODE__DATA_DIR=/data", IMAGE)
+    tmp_path.chmod(0o755)
+    start(*words)
+    assert "cannot write /data" in logs("logeion")
+    os.chown(tmp_path, 9092, 9092)
+    start(*words)
+    run("topic", "create", "orders", "-b", BOOTSTRAP)
+    start(*words)
+    assert "orders" in podman("exec", "logeion", "logeion", "topic", "ls")
+    assert "chown -R 1000" in podman("run", "--rm", "--user=1000:0", *words, code=1)
