@@ -368,6 +368,26 @@ def test_only_a_reader_of_the_letters_sees_their_reasons_and_a_harmful_redrive_n
     expect(editor.locator("#page")).to_contain_text("__dlq.errors.exception: ValueError")
 
 
+def test_the_forms_show_the_nodes_warnings(shop: Shop, editor: Page) -> None:
+    visit(editor, "access?list=acls")
+    click(editor, "Add ACL")
+    fill(editor, {"User": "admin", "Permission": "Deny", "Name": "shop-warned", "read": True})
+    submit(editor)
+    expect(editor.locator("#done")).to_contain_text("Added 1 ACL. Warning: a denial has no effect on the super user")
+
+    # A real warning needs a reader that has been idle for a week.
+    def add_warning(route: Route) -> None:
+        route.fulfill(json={"rows": [{"topic": "shop-warned", "jobs": 1}], "warnings": [MARKUP]})
+
+    shop.queue("shop-warned")
+    visit(editor, "letters?name=shop-warned")
+    editor.route("**/api/queue/redrive", add_warning, times=1)
+    click(editor, "Redrive")
+    expect(editor.locator(".preview td")).to_have_text(["shop-warned", "1", f"Warning: {MARKUP}", "–"])
+    submit(editor)
+    expect(editor.locator("#done")).to_have_text("Sent 1 job.")
+
+
 def test_a_preview_follows_the_fields_and_changes_nothing(shop: Shop, editor: Page) -> None:
     cells = editor.locator(".preview td")
     visit(editor, "group?name=shop-orders")

@@ -3,6 +3,7 @@
 import { h, show } from "./dom.js";
 import { button } from "./parts.js";
 
+const MS_PER_LETTER = 100;
 const ANNOUNCED_MS = 6_000;
 
 export const dialog = document.querySelector("dialog");
@@ -22,5 +23,5 @@ export function announce(...content) {
   const line = document.getElementById("done");
   show(line, h("p", content));
   clearTimeout(timer);
-  timer = setTimeout(() => show(line), ANNOUNCED_MS);
+  timer = setTimeout(() => show(line), Math.max(ANNOUNCED_MS, MS_PER_LETTER * line.textContent.length));
 }
