@@ -42,15 +42,18 @@ from tests.harness.wire_client import WireClient
 
 MIB = 2**20
 WITHIN_S = 200.0
+# Prometheus's default timeout.
+SCRAPE_S = 10.0
 # Each further group may cost this much more than the first ones, because measurements vary.
 SPREAD = 1.5
-COLUMNS = ["stored", "groups served, s", "CPU until then, s", "first whole list, s", "MiB", "scrape, s"]
-COLUMNS += ["lines of the scrape", "console's list, s", "ListGroups, s", "slowest heartbeat, s"]
+COLUMNS = ["stored", "groups served, s", "CPU until then, s", "live group shown, s", "first whole list, s", "MiB"]
+COLUMNS += ["scrape, s", "lines of the scrape", "console's list, s", "ListGroups, s", "slowest heartbeat, s"]
 
 
 class Figures(NamedTuple):
     start_s: float
     start_cpu_s: float
+    shown_s: float
     listed_s: float
     mib: float
     scrape_s: float
@@ -87,8 +90,10 @@ def measure_start(broker: Broker, groups: int) -> Figures:
         with urllib.request.urlopen(f"http://{broker.admin}{path}", timeout=WITHIN_S) as answer:
             return bytes(answer.read())
 
-    def read_lists() -> tuple[float, float, float, int, float, float]:
-        until(lambda: json.loads(get("/api/groups"))["complete"], WITHIN_S, "a whole list", pause_s=0.2)
+    def read_lists() -> tuple[float, float, float, float, int, float, float]:
+        until(lambda: b'"live"' in get("/metrics/cluster") and b'"live"' in get("/api/groups"), WITHIN_S, "the group")
+        shown_s = time.monotonic() - began
+        until(lambda: json.loads(get("/api/groups"))["complete"], WITHIN_S, "a whole list", pause_s=1)
         listed_s, scrape = time.monotonic() - began, bytearray()
         scrape_s = time_call(lambda: scrape.extend(get("/metrics/cluster")))
         assert b'consumergroup="live"' in scrape
@@ -96,7 +101,7 @@ def measure_start(broker: Broker, groups: int) -> Figures:
         with logeion.connect(broker.bootstrap) as client:
             list_s = time_call(lambda: listed.extend(client.admin.groups()))
         assert len(listed) == groups + 1
-        return listed_s, pss_bytes(broker.pid) / MIB, scrape_s, scrape.count(b"\n"), console_s, list_s
+        return shown_s, listed_s, pss_bytes(broker.pid) / MIB, scrape_s, scrape.count(b"\n"), console_s, list_s
 
     began = time.monotonic()
     broker.start(WITHIN_S)
@@ -150,6 +155,8 @@ def main() -> None:
         base = getattr(empty, figure)
         if getattr(many, figure) - base > 10 * SPREAD * max(getattr(few, figure) - base, noise):
             sys.exit(f"{figure} grows faster than the number of groups")
+    if many.shown_s > many.start_s + SCRAPE_S:
+        sys.exit("the idle groups delay the metrics of the live group")
     if markers.start_cpu_s > empty.start_cpu_s + 1:
         sys.exit("the markers add more than a second to the start")
 

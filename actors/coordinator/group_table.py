@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 import zlib
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Iterator, Mapping
 
 import msgspec
@@ -23,6 +23,8 @@ from .stored import UNREADABLE, Stored, checked_key
 
 # A new group is compressed when this number of newer groups has appeared.
 NEW_GROUPS = 1_000
+# The size of ``GroupTable.latest``.
+LATEST_GROUPS = 1_000
 # A group with more records is never compressed, because that would take milliseconds.
 COMPRESSED_RECORDS_MAX = 2_000
 # The most undecoded batches of a group, and the size of each.
@@ -42,6 +44,8 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
     def __init__(self) -> None:
         self.skipped: deque[str] = deque(maxlen=100)
         """Messages about the unreadable records of deferred batches."""
+        self.latest: OrderedDict[str, None] = OrderedDict()
+        """The groups that have written last. They may have been deleted since."""
         # A group's records, or its compressed records, or its deferred batches.
         self._groups: dict[str, dict[bytes, Stored] | bytes | tuple[bytes, ...]] = {}
         self._names: SortedList[str] = SortedList()
@@ -79,6 +83,13 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
             records = self._groups[group] = _decompress_records(records)
         return records
 
+    def note_write(self, group: str) -> None:
+        """Make this group the newest of ``latest``."""
+        self.latest[group] = None
+        self.latest.move_to_end(group)
+        if len(self.latest) > LATEST_GROUPS:
+            self.latest.popitem(last=False)
+
     def defer(self, batch: memoryview, header: BatchHeader) -> bool:
         """Keep this batch of a replay undecoded until its group is read. False: the caller must apply the batch.
 
@@ -96,6 +107,7 @@ class GroupTable(Mapping[str, Mapping[bytes, Stored]]):
         if not earlier:
             self._names.add(group)
         self._groups[group] = (*earlier, compress(SNAPPY, data))
+        self.note_write(group)
         return True
 
     def _decode_batches(self, batches: tuple[bytes, ...]) -> dict[bytes, Stored]:

@@ -11,6 +11,8 @@ from collections.abc import Callable, Collection, Iterable, Mapping
 from functools import partial
 from itertools import islice
 
+from msgspec.structs import replace
+
 from logeion.log.steps import Steps, T, aside
 from logeion.wire.batch import BatchHeader
 from logeion.wire.markers import read_marker, skip_markers
@@ -116,6 +118,7 @@ class GroupIndex:
             # The old offsets show what a returning group has missed.
             self.watch.add(group, self._positions(group) if len(self._settled(group)) <= PAGE_RECORDS else None)
         self._forget_decoded(group)
+        self.groups.note_write(group)
         records = self.groups.edit(group)
         if producer_id is not None:
             self._pending.add(producer_id, group, record)
@@ -244,14 +247,29 @@ class GroupIndex:
             if summary.traits.has_members or (may_return and len(self.watch.groups) < EMPTY_GROUPS_MAX):
                 self.watch.add(group)
 
-    def list_positions(self, request: ListPositions, now: float) -> Steps[PositionsListed]:
+    def list_live_positions(self, request: ListPositions, running: Collection[str], now: Now) -> Steps[PositionsListed]:
+        """The answer during the first survey: the groups that are ``running``, are watched, or have written last."""
+        live = set()
+        for group in sorted({*running, *self.watch.groups, *self.groups.latest}):
+            if group in self.groups:
+                summary = yield from self._summarise(group)
+                if summary.traits.state != "Dead" and not summary.is_idle(now.wall_ms):
+                    live.add(group)
+        page = yield from self.list_positions(request, now.mono, live)
+        return replace(page, complete=False)
+
+    def list_positions(
+        self, request: ListPositions, now: float, among: Iterable[str] | None = None
+    ) -> Steps[PositionsListed]:
         """The answer to the request, with the groups' histories at this monotonic time."""
         if request.only is not None:
             only = yield from self._read_positions(request.only)
             return PositionsListed(groups=[self.watch.add_history(only, now)] if only else [])
         after = request.after
         if request.watched:
-            names: Iterable[str] = sorted(name for name in self.watch.list_notable() if after is None or name > after)
+            among = self.watch.list_notable()
+        if among is not None:
+            names: Iterable[str] = sorted(name for name in among if after is None or name > after)
         else:
             names = self.groups.names_after(after)
         found: list[GroupPositions] = []

@@ -83,6 +83,8 @@ class PositionsListed(Message, frozen=True, kw_only=True):
     groups: list[GroupPositions]
     more: bool = False
     left_out: int = 0
+    # False after a start, while the index knows only the groups in use.
+    complete: bool = True
 
 
 class DescribeLogs(Message, frozen=True, kw_only=True):

@@ -102,7 +102,7 @@ class OffsetsGathering(Component):
 
     async def _positions(self, state: PartitionChanged, request: m.ListPositions, found: Offsets) -> bool:
         """Add what the groups of one offsets partition have committed; returns whether all of it came."""
-        name, after = index_socket(state.topic_id, state.partition), None
+        name, after, complete = index_socket(state.topic_id, state.partition), None, True
         with suppress(LaneError, TimeoutError):
             async with asyncio.timeout(POSITIONS_S):
                 while True:
@@ -110,8 +110,9 @@ class OffsetsGathering(Component):
                     page = await self._peers.ask(state.leader, name, question, m.PositionsListed, POSITIONS_S)
                     found.groups += page.groups
                     found.left_out += page.left_out
+                    complete &= page.complete
                     if not page.more:
-                        return True
+                        return complete
                     after = page.groups[-1].group
         return False
 

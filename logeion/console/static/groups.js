@@ -37,7 +37,7 @@ export function groupsPage(visit) {
   const { topic } = visit.parameters;
   async function draw() {
     const list = await get("groups", { topic, ...listing(visit) });
-    const warning = !list.complete && notice("warn", "Groups may be missing, because a node does not answer.");
+    const warning = !list.complete && notice("warn", "Groups may be missing: a node is starting or does not answer.");
     if (!list.total) return warning || card("", await noneSeen(visit, "group", "There are no consumer groups yet."));
     return [
       warning,

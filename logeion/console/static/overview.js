@@ -104,7 +104,7 @@ function problems(cluster) {
     partitions,
     rows.map((row) => finding(row, row.kind === "deleted_jobs" ? "queue" : "group")),
     total > rows.length && notice("warn", link(`And ${plural(total - rows.length, "more problem")}`, "groups")),
-    !complete && notice("plain", "The state of some groups is unknown, because their node does not answer."),
+    !complete && notice("plain", "The state of some groups is unknown: their node is starting or does not answer."),
     cluster.tiering.map((problem) => notice("warn", problem, nextCommand(HEALTH))),
     cluster.mirror_stops > 0
       ? notice("bad", `The copy of ${plural(cluster.mirror_stops, "partition")} has stopped:`, link("Mirrors", "mirrors"))

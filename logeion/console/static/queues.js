@@ -14,7 +14,8 @@ const HELD_MS = 5_000;
 
 const noted = (queue, field, at) => series(`${field} ${queue.name}`).add(at, queue[field]);
 const holdsLetters = (queue, at) => noted(queue, "archiving", at).heldFor((value) => value > 0) >= HELD_MS;
-const incomplete = (answer) => !answer.complete && notice("warn", "Some counts are missing: a node does not answer.");
+const incomplete = (answer) =>
+  !answer.complete && notice("warn", "Some counts are missing: a node is starting or does not answer.");
 
 const COUNTS = [
   figure("Waiting", "waiting", bold),

@@ -191,3 +191,22 @@ def test_a_replay_that_defers_batches_gives_the_same_groups(seed: int, monkeypat
     assert deferred > 30 and list_all(lazy) == list_all(eager)
     assert survey_and_find_due(lazy) == survey_and_find_due(eager)
     assert lazy.groups == eager.groups and len(lazy.groups.skipped) == unreported
+
+
+def test_live_groups_are_listed_before_the_other_groups_are_decoded(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(group_table, "NEW_GROUPS", 1)
+    monkeypatch.setattr(group_table, "LATEST_GROUPS", 4)
+    index = indexed()
+    add(index, "first", 30)
+    ages = [("running", 1), ("nightly", 2), ("unread", 30), ("idle", 30), ("deleted", 1), ("nightly", 1)]
+    batches = [group_records(group, "t", TOPIC_ID, NOW.wall_ms - days * DAY_MS) for group, days in ages]
+    batches[2][0] = Stored(batches[2][0].key, b"is reported once it is decoded")
+    for records in [*batches, [Stored(record.key, None) for record in batches[4]]]:
+        batch = memoryview(batch_of(records))
+        assert index.groups.defer(batch, read_header(batch))
+    add(index, "new", 0)
+    for after, expected in ((None, ["new", "nightly", "running"]), ("new", ["nightly", "running"])):
+        page = finish(index.list_live_positions(ListPositions(after=after), ["running", "unknown"], NOW))
+        assert [group.group for group in page.groups] == expected and not page.complete
+    assert not index.groups.skipped
+    assert index.read("unread") and index.groups.skipped
