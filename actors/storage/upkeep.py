@@ -208,11 +208,11 @@ class Upkeep:
 
     def check_stall(self) -> None:
         """Update ``stall``. A log at rest stays at rest."""
-        config = self._log.config
+        config, remote_ms = self._log.config, -1 if self.remote is None else self.remote.youngest_ms
         # Retention itself reports a segment that cannot be read.
         with contextlib.suppress(StorageError):
             self.stall = describe_stall(
-                self._name, config, self._log.retention.awaited_timestamp(config), self._now_ms()
+                self._name, config, self._log.retention.awaited_timestamp(config, remote_ms), self._now_ms()
             )
         if self.stall and self._loop.time() >= self._stall_logged_at + STALL_LOG_S:
             self._stall_logged_at = self._loop.time()
@@ -349,6 +349,7 @@ class Upkeep:
             self._fatal(error)
 
     def _tiers_changed(self) -> None:
+        self.check_stall()
         self._check_tiers_soon()
         self._moved(self._log.start_offset)
 

@@ -9,8 +9,10 @@ from pathlib import Path
 import pytest
 
 import logeion
+from logeion.wire.apis import DESCRIBE_TIERS, DescribeTiersRequest
 from tests.harness.broker import Broker
 from tests.harness.polling import until
+from tests.harness.stored_groups import days_ago
 from tests.harness.wire_client import WireClient
 
 pytestmark = pytest.mark.second_tier
@@ -52,6 +54,8 @@ def test_delete_records_retention_and_the_end_of_a_topic_delete_objects(node: Br
 
         client.admin.alter_topic("t", set_values={"retention.bytes": str(4 * len(VALUE))})
         reaches(4, 7)
+        (line,) = [line for line in node.log.read_text().splitlines() if "retention has deleted" in line]
+        assert "offsets 2 to 3 of partition/t-0" in line and "retention.bytes=2400000" in line
 
         client.admin.alter_topic(
             "t", set_values={"remote.storage.enable": "false", "remote.log.delete.on.disable": "true"}
@@ -62,3 +66,17 @@ def test_delete_records_retention_and_the_end_of_a_topic_delete_objects(node: Br
 
         client.admin.delete_topic("t")
         until(lambda: not objects(), WAIT_S)
+
+
+def test_health_names_a_future_timestamp_in_the_store_until_a_trim_deletes_it(node: Broker) -> None:
+    def read_warnings() -> str:
+        return "".join(wire.ask(DESCRIBE_TIERS, 0, DescribeTiersRequest()).warnings)
+
+    with logeion.connect(node.bootstrap) as client, client.producer() as producer, WireClient(node.bootstrap) as wire:
+        client.admin.create_topic("t", partitions=1, configs=TIERED | {"message.timestamp.after.max.ms": str(2**50)})
+        for days in (0, -365, 0, 0):
+            producer.send("t", VALUE, timestamp_ms=days_ago(days)).result()
+        until(lambda: wire.find("t", 0, -4).offset == 3, WAIT_S)
+        until(lambda: "stalls the retention of partition/t-0" in read_warnings(), WAIT_S)
+        client.admin.delete_records("t", 0, 2)
+        until(lambda: not read_warnings(), WAIT_S)

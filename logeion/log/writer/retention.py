@@ -80,15 +80,18 @@ class Retention:
         by_size = self._too_many(config.retention_bytes) if config.delete else 0
         return by_size > 0 and by_size > self._too_old(config.retention_ms, now_ms)
 
-    def awaited_timestamp(self, config: LogConfig) -> int:
+    def awaited_timestamp(self, config: LogConfig, remote_ms: int) -> int:
         """The newest timestamp in the first segment, the active one and the remote tier; -1 without a retention time.
 
         The segments between are not read. Each of them becomes the first before it can hold back retention.
+        ``remote_ms`` comes from the store's manifest, because the log's own figure includes deleted records.
         """
         if not config.delete or config.retention_ms < 0:
             return -1
         ends = (self._segments.by_base.peekitem(0)[1], self._segments.active)
-        return max([self._tier.newest_ms or -1, *(segment.newest()[0] for segment in ends if segment.size)])
+        if self._segments.start >= self._segments.floor:
+            remote_ms = -1
+        return max([remote_ms, *(segment.newest()[0] for segment in ends if segment.size)])
 
     def local_due(self, config: LogConfig, now_ms: int) -> int:
         """Where the local start would be after ``apply``, if the store had all. A log at rest stays at rest."""
