@@ -26,6 +26,8 @@ from .stored import Stored, assemble, is_msgpack
 
 IDLE_MS = 7 * 24 * 3600 * 1000
 IDLE_MAX = 50_000
+# A monthly job returns within this time.
+MONTH_MS = 40 * 24 * 3600 * 1000
 # For the limit, a group counts once for each ten offsets.
 OFFSETS_PER_COUNT = 10
 # Health warns above this share of the limit.
@@ -33,7 +35,7 @@ WARNING_SHARE = 0.8
 # The most groups without members in metrics and in the console's list: idle ones of a partition, others of all.
 LISTED_IDLE, LISTED_RECENT = 100, 20_000
 
-# How often a group has run. A group that only commits, and never had members, does not show that.
+# How often a group has run. A group that commits without members does not show that.
 ONCE, UNKNOWN, REPEATEDLY = range(3)
 # A join and a leave each raise the generation or epoch, and kafka-python joins twice. Two runs reach at least 4.
 _EPOCH_AFTER_ONE_RUN = 3
@@ -90,6 +92,8 @@ def summarise_group(machine: GroupMachine, settled: Iterable[Stored], pending: C
     if isinstance(group, (ClassicGroup, ConsumerGroup)):
         epoch = group.generation if isinstance(group, ClassicGroup) else group.group_epoch
         runs, left_ms = ONCE if epoch <= _EPOCH_AFTER_ONE_RUN else REPEATEDLY, group.empty_since_ms
+        if runs == ONCE and machine.idle and max(times, default=0) > left_ms:
+            runs = UNKNOWN  # it has committed after its only run with members
     traits = _shared_traits(
         group_type=entry.group_type,
         state="Empty" if group is None and (times or others) else entry.state,
@@ -126,7 +130,7 @@ class Survey:
         self._recent_max = math.ceil(LISTED_RECENT / partitions)
         self._count = 0
         # Two heaps. The group that is least likely to return comes first.
-        self._idle: list[tuple[int, int, str, Summary]] = []
+        self._idle: list[tuple[bool, int, int, str, Summary]] = []
         self._recent: list[tuple[int, str, Summary]] = []
 
     def add(self, group: str, summary: Summary) -> None:
@@ -142,7 +146,9 @@ class Survey:
             self.unlisted[group] = summary
         else:
             self._count += _weight(summary)
-            heapq.heappush(self._idle, (summary.traits.runs, summary.used_ms, group, summary))
+            # One run of several members looks like several runs. Such old groups must not displace a monthly job.
+            is_expected = summary.traits.runs != ONCE and self._now_ms - summary.used_ms <= MONTH_MS
+            heapq.heappush(self._idle, (is_expected, summary.traits.runs, summary.used_ms, group, summary))
 
     def finish(self) -> Steps[None]:
         """Choose among the idle groups."""
@@ -153,7 +159,7 @@ class Survey:
                 "delete unused groups, or raise the limit"
             )
         while self._count > self._limit or len(self._idle) > LISTED_IDLE:
-            _, _, group, summary = heapq.heappop(self._idle)
+            _, _, _, group, summary = heapq.heappop(self._idle)
             self.unlisted[group] = summary
             if self._count > self._limit:
                 self.surplus[group] = summary

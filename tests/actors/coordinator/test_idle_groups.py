@@ -75,6 +75,16 @@ def test_the_limit_drops_first_the_groups_that_ran_once_and_never_receipts_redri
     assert f"5 of the {limit} places" in index.survey.warning
 
 
+def test_a_monthly_job_that_assigns_its_partitions_outlasts_throwaway_groups() -> None:
+    index = indexed(idle_max=2)
+    add(index, "assigns", 31, runs=0)
+    add(index, "subscribed-at-first", 200)
+    add(index, "subscribed-at-first", 31, runs=0)
+    add(index, "one-member", 8)
+    add(index, "three-members", 45, runs=3)
+    assert survey_and_find_due(index) == ["one-member", "three-members"]
+
+
 def test_the_partitions_of_the_offsets_topic_share_the_limit() -> None:
     index = indexed(idle_max=16)
     for days in (8, 9, 10):
