@@ -91,7 +91,8 @@ def measure_start(broker: Broker, groups: int) -> Figures:
             return bytes(answer.read())
 
     def read_lists() -> tuple[float, float, float, float, int, float, float]:
-        until(lambda: b'"live"' in get("/metrics/cluster") and b'"live"' in get("/api/groups"), WITHIN_S, "the group")
+        paths = "/metrics/cluster", "/api/groups?match=live"
+        until(lambda: all(b'"live"' in get(path) for path in paths), WITHIN_S, "the live group")
         shown_s = time.monotonic() - began
         until(lambda: json.loads(get("/api/groups"))["complete"], WITHIN_S, "a whole list", pause_s=1)
         listed_s, scrape = time.monotonic() - began, bytearray()

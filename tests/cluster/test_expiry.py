@@ -66,6 +66,8 @@ def test_idle_groups_are_left_out_refuse_no_redrive_and_go_at_their_limit(broker
     with urllib.request.urlopen(f"http://{broker.admin}/metrics/cluster", timeout=WITHIN_S) as answer:
         scrape = answer.read().decode()
     assert scrape.count("kafka_consumergroup_members{") == 101 and '"monthly"' in scrape
+    saved = logeion(broker.bootstrap, "backup", "create", str(tmp_path / "backup"), "retries")
+    assert "453 groups" in saved.stdout, saved.stderr
     sent = logeion(broker.bootstrap, "queue", "redrive", name, "--to", "retries", "--yes")
     assert sent.returncode == 0 and "warning: idle groups of topic 'retries'" in sent.stderr, sent.stderr
     assert "453 of the 452 places of groups.idle_max" in read_warnings(broker)
