@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import importlib
+import inspect
+import re
+import traceback
 from collections import deque
 from collections.abc import Callable
 from typing import Any
@@ -11,6 +14,11 @@ from weakref import WeakKeyDictionary, WeakSet
 from .sql import AlchemySql, Sql
 
 Write = Callable[[Sql], None]
+
+_FIRST_WORD = re.compile(r"(?:[\s(]|--[^\n]*\n|/\*.*?\*/)*(\w*)", re.DOTALL)
+_ROW_STATEMENTS = {"SELECT", "INSERT", "UPDATE", "DELETE", "WITH", "MERGE", "REPLACE"}
+# A second statement, a use of the outbox, or a change of the schema or the role.
+_NEEDS_EVENTS = re.compile(r";\s*\S|logeion_outbox|set_config", re.IGNORECASE)
 
 # The delayed writes of each Connection that has our listeners. They belong to its innermost savepoint.
 _writes: WeakKeyDictionary[Any, deque[Write]] = WeakKeyDictionary()
@@ -22,7 +30,7 @@ def write_in_order(sql: Sql, write: Write, *, takes_lock: bool) -> None:
     """Calls ``write`` now, unless it must follow a Session's pending changes or an earlier delayed write."""
     if isinstance(sql, AlchemySql) and sql.dialect != "sqlite":
         connection, session = sql.connection, sql.session
-        if _writes.get(connection) or (takes_lock and _has_changes(session)):
+        if _writes.get(connection) or (takes_lock and _has_changes(session) and not _is_committing(connection)):
             _watch_connection(connection)
             if session is not None:
                 _watch_session(session, connection)
@@ -35,6 +43,12 @@ def _has_changes(session: Any) -> bool:
     return session is not None and bool(session.new or session.deleted or session.dirty)
 
 
+def _is_committing(connection: Any) -> bool:
+    """Whether a listener of the Connection's commit calls us. SQLAlchemy has no public way to tell."""
+    callers = (frame.f_code.co_name for frame, _ in traceback.walk_stack(inspect.currentframe()))
+    return bool(connection.dispatch.commit) and "_commit_impl" in callers
+
+
 def _listen(target: Any, listener: Callable[..., None], *events: str) -> None:
     for event in events:
         importlib.import_module("sqlalchemy.event").listen(target, event, listener)
@@ -43,7 +57,7 @@ def _listen(target: Any, listener: Callable[..., None], *events: str) -> None:
 def _watch_connection(connection: Any) -> None:
     if connection not in _writes:
         _writes[connection] = deque()
-        _listen(connection, _run_writes, "savepoint")
+        _listen(connection, _on_statement, "before_cursor_execute")
         _listen(connection, _on_commit, "commit", "prepare_twophase", "commit_twophase")
         _listen(connection, _on_rollback, "rollback", "rollback_savepoint", "rollback_twophase")
 
@@ -57,11 +71,23 @@ def _watch_session(session: Any, connection: Any) -> None:
     _connections[session].add(connection)
 
 
-def _run_writes(connection: Any, *_: object) -> None:
-    writes = _writes[connection]
-    while writes:
-        writes[0](AlchemySql(connection))
-        writes.popleft()  # only now: the application may catch an error, and still commit
+def _run_writes(connection: Any) -> None:
+    writes, _writes[connection] = _writes[connection], deque()  # our own statements reach ``_on_statement`` too
+    try:
+        while writes:
+            writes[0](AlchemySql(connection))
+            writes.popleft()
+    finally:
+        _writes[connection].extendleft(reversed(writes))  # the application may catch an error, and still commit
+
+
+def _on_statement(connection: Any, _cursor: object, statement: str, *_: object) -> None:
+    """Only statements on rows may overtake an event. Any other may set a savepoint or commit, as MySQL's DDL does."""
+    if _writes[connection] and (match := _FIRST_WORD.match(statement)):
+        if (word := match[1].upper()) in ("ROLLBACK", "ABORT"):
+            _on_rollback(connection)
+        elif word not in _ROW_STATEMENTS or _NEEDS_EVENTS.search(statement):
+            _run_writes(connection)
 
 
 def _on_flush(session: Any, _context: object) -> None:

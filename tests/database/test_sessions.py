@@ -122,3 +122,42 @@ def test_a_commit_in_two_phases_has_the_delayed_event(db, kind, session):
                 transaction.prepare()
             (transaction.commit if value == b"kept" else transaction.rollback)()
     assert events(db) == [b"kept"]
+
+
+def run_plain(session, statement):
+    """Unlike ``session.execute``, this never flushes."""
+    return session.connection().exec_driver_sql(statement)
+
+
+def test_a_delayed_event_follows_transactions_and_savepoints_in_plain_sql(db, kind, session):
+    save_without_flush(session, b"undone")
+    with pytest.raises(sqlalchemy.exc.DBAPIError):
+        run_plain(session, "SELECT missing")
+    run_plain(session, "/* why */ rollback")
+    save_without_flush(session, b"before")
+    run_plain(session, "SAVEPOINT own")
+    save_without_flush(session, b"undone")
+    run_plain(session, "ROLLBACK TO SAVEPOINT own")
+    commits = ["COMMIT", "-- why\ncommit", "SELECT 1; END" if kind == "postgresql" else "TRUNCATE done"]
+    for commit in commits:
+        save_without_flush(session, commit.encode())
+        run_plain(session, commit)
+        session.close()
+    assert events(db) == [b"before", *map(str.encode, commits)]
+
+
+def test_only_a_query_of_the_outbox_writes_a_delayed_event(db, kind, session):
+    save_without_flush(session, b"")
+    run_plain(session, "/* why */ SELECT * FROM post;")
+    save_event(other := impatient(db, kind), "posts", b"", b"k")
+    other.rollback()
+    assert run_plain(session, "SELECT COUNT(*) FROM logeion_outbox").scalar() == 1
+
+
+def test_a_listener_of_the_connections_commit_may_save_an_event(db, session):
+    for get_target in (session.connection, session.get_bind):
+        save_without_flush(session, b"first")
+        sqlalchemy.event.listen(get_target(), "commit", lambda _: save_without_flush(session, b"last"))
+        session.connection().commit()
+        session.close()
+    assert events(db) == [b"first", b"last"] * 2
