@@ -167,3 +167,21 @@ def test_a_job_past_its_timeout_counts_as_hung_until_it_ends(broker, client, tmp
             assert {next(reports), next(reports)} == {f"done {late}", f"done {stuck}"}
         finally:
             program.kill()
+
+
+HANGS_ONCE = """
+import pathlib, time, logeion
+def work(job):
+    time.sleep(3600 if job.delivery_count == 1 else 0)
+    pathlib.Path("done").touch()
+with logeion.connect() as client:
+    client.queue("once", group="once", job_timeout_ms=1).run(work)
+"""
+
+
+@pytest.mark.release
+def test_the_runner_restarts_a_worker_that_a_job_blocks(broker, client, tmp_path):
+    client.producer().send("once", b"x").result()
+    with running_job(tmp_path, broker.bootstrap, "once", python(HANGS_ONCE)) as runner:
+        until((tmp_path / "done").exists, 60 + READY_S, runner.tail)
+        assert "blocks its worker" in runner.tail()
