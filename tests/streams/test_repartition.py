@@ -193,6 +193,28 @@ def test_a_task_without_new_records_becomes_idle_while_the_others_have_some() ->
     assert 7 in world.results(OUT)
 
 
+@pytest.mark.parametrize("step_ms", [0, streams.DAY, -streams.DAY])
+def test_no_task_becomes_idle_while_a_sender_is_down_also_after_a_wrong_clock(step_ms: int) -> None:
+    world = World(grouping(lambda record: record.key, idle=10), random.Random(0))
+    owner = by_murmur2(b"a", TASKS)
+
+    def run(steps: int, down: int = -1) -> None:
+        world.speeds = [int(task != down) for task in range(TASKS)]
+        for _ in range(steps):
+            world.wall_ms += 100
+            world.step(crashes=0)
+
+    for change_ms in (step_ms, -step_ms):
+        world.wall_ms += change_ms
+        run(20)
+    world.append("in", b"1", b"a", owner, 0)
+    run(30)
+    world.append("in", b"2", b"a", sender := (owner + 1) % TASKS, 0)
+    run(1000, down=sender)
+    run(1000)
+    assert world.results(OUT) == [3]
+
+
 def test_the_driver_groups_by_two_fields_and_records_keep_their_place() -> None:
     processor, seen = grouping(), []
     parity = processor.repartition(IN, by=lambda record: record.value % 2 or None, key=int, name="parity")

@@ -13,7 +13,7 @@ from logeion import Topic
 from logeion.streams import DAY, HOUR, MINUTE, SECOND, Driver, Hopping, Processor, Session, Tumbling
 from logeion.streams.state.clock_steps import SETTLE_S, ClockSteps
 from logeion.streams.state.emitted import RANGES_MAX, Emitted
-from logeion.streams.state.stream_time import StreamTime, Times
+from logeion.streams.state.stream_time import MARK_HEADER, Mark, StreamTime, Times
 from logeion.streams.task.inputs import Fetched
 from logeion.wire.records import Record as RawRecord
 from tests.streams.test_machine import machine_of, work
@@ -111,6 +111,16 @@ def test_idle_follows_a_step_of_the_clock_only_once_it_has_lasted(lasts_s: int, 
 def test_other_processors_are_not_told_a_time_that_is_ahead_of_the_clock() -> None:
     time = StreamTime(Times(YEAR, YEAR, record_ms=HOUR), None, [])
     assert [time.time_to_tell(wall_ms) for wall_ms in (YEAR, DAY, 0)] == [YEAR, HOUR, -1]
+
+
+@pytest.mark.parametrize("idle", [False, True])
+def test_a_mark_from_a_wrong_clock_does_not_make_the_backlog_behind_it_late(idle: bool) -> None:
+    driver = Driver(make_processor(Tumbling(MINUTE)))
+    old_ms = driver.now_ms - HOUR
+    for mark in (Mark("feeder", 0, 1, old_ms + YEAR, idle), Mark("feeder", 0, 1, driver.now_ms, idle)):
+        driver.send(IN, 1, "a", timestamp_ms=old_ms)
+        driver.send(IN, headers=[(MARK_HEADER, msgspec.json.encode(mark))])
+    assert [record.value for record in driver.output(OUT)] == [2]
 
 
 def test_all_windows_before_a_checkpoint_of_an_earlier_release_count_as_emitted() -> None:

@@ -147,7 +147,8 @@ class StreamTime:
             self._run_on_ms = self.now_ms
         self._upstream = self._upstream_with(topic, mark)
         self._limit_ms = self._slowest()
-        self._reach(mark.time_ms, wall_ms)
+        # A mark from a wrong clock would make the backlog behind it late.
+        self._reach(mark.time_ms if mark.time_ms <= wall_ms + FAR_MS else -1, wall_ms)
 
     def released_by(self, topic: str, mark: Mark) -> int:
         """How far the tasks that feed ``topic`` would let stream time go after this mark."""

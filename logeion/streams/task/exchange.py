@@ -253,7 +253,8 @@ class Exchange(Input):
                 self.inputs.append(origin)
         self.receivers: list[Receiver] = [each for each in self.inputs if isinstance(each, Receiver)]
         self.blocked: bool = False  # whether the next record waits for a sender
-        self.ends_ms: int = 0  # when the ends were last seen
+        self.ends_ms: int = 0  # when the ends were last seen, by a clock that never goes back
+        self._ends_wall_ms = 0  # the same by the wall clock
         self._processor = processor
         self._ranks = {each: rank for rank, each in enumerate(self.inputs)}
         self._first_end: int | None = None
@@ -275,7 +276,8 @@ class Exchange(Input):
 
     def saw_ends(self, ends: Mapping[TopicPartition, int], wall_ms: int) -> None:
         """Notes the ends of all partitions of the repartitioned inputs."""
-        self.ends_ms = max(self.ends_ms, wall_ms)
+        self.ends_ms += max(wall_ms - self._ends_wall_ms, 0)
+        self._ends_wall_ms = wall_ms
         for receiver in self.receivers:
             receiver.saw_end(ends.get(receiver.where, 0), self.ends_ms)
 
@@ -319,7 +321,7 @@ class Exchange(Input):
         """Whether no record for this task is known, though the senders keep up with their partitions."""
         return (
             self.fresh
-            and self.ends_ms > wall_ms - FRESH_MS
+            and abs(wall_ms - self._ends_wall_ms) < FRESH_MS
             and not any(each.lacks(self.ends_ms - FRESH_MS) for each in self.receivers)
             and sum(len(each.records) for each in self.inputs) == sum(len(each.arrivals) for each in self.receivers)
         )
