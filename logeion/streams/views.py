@@ -7,6 +7,7 @@ import threading
 from collections.abc import Iterator
 from typing import Any, TypeVar
 
+from logeion.client.admin.retention import fetch_retention
 from logeion.client.blocking.background import background
 from logeion.client.blocking.client import Client
 from logeion.client.errors import ClosedError, DeadlineError
@@ -14,7 +15,7 @@ from logeion.client.forks import of_the_parent
 from logeion.client.positions import TopicPartition
 from logeion.wire.errors import ConfigError, LogeionError, TopicAuthorizationFailedError
 
-from .cluster.copies import log
+from .cluster.copies import log, wall_ms
 from .cluster.layout import existing
 from .cluster.reader import Reader
 from .deploys.checks import Reading
@@ -24,6 +25,8 @@ from .state.stored_schemas import Schemas
 from .tables import Everywhere, Lookup, of_all_tasks
 from .task.changelogs import rows_of
 from .task.checkpoint import CHECKPOINT_KEY
+from .task.inputs import Fetched
+from .task.table_gaps import TombstoneWatch
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -61,6 +64,8 @@ class View(Lookup[K, V]):
         self._partitions = [TopicPartition(info.name, partition.index) for partition in info.partitions]
         spans = self._background.run(self._reader.spans(self._partitions))
         self._offsets = {tp: span.start for tp, span in spans.items()}
+        self._retention = self._background.run(fetch_retention(client.cluster, info.name))
+        self._watches = {tp: TombstoneWatch(span.start, wall_ms()) for tp, span in spans.items()}
         self._lag = sum(span.end - span.start for span in spans.values())
         self._tasks = [str(tp.partition) for tp in self._partitions]  # the store keeps their rows apart
         self._store = Store("", [*self._tasks, *(f"schemas {task}" for task in self._tasks)])
@@ -177,12 +182,25 @@ class View(Lookup[K, V]):
             log.warning("%r cannot notice a changed class while it cannot read %s", self, self._checkpoints)
             self._checkpoints = None
 
+    def _check_tombstones(self, news: dict[TopicPartition, Fetched]) -> None:
+        for tp, fetched in news.items() if self._watches else ():
+            if self._watches[tp].check_fetch(fetched, self._retention, wall_ms()):
+                log.warning(
+                    "%r may keep deleted keys: it was behind for longer than the delete.retention.ms of %s, and "
+                    "compaction may have dropped tombstones. Close it, and make a new view",
+                    *(self, tp.topic),
+                )
+                self._watches = {}  # one warning is enough
+                return
+            self._watches[tp].note_processed(fetched.offset)
+
     def _follow(self) -> None:
         wanted = [[tp] for tp in self._partitions]
         try:
             while self._error is None:
                 wanted.append(wanted.pop(0))
                 news = self._background.run(self._reader.poll(wanted, WAIT_S))
+                self._check_tombstones(news)
                 self._follow_schemas([tp.partition for tp, fetched in news.items() if fetched.records])
                 with self._news:
                     self._lag = sum(fetched.lag for fetched in news.values())

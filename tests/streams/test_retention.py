@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 from pathlib import Path
 from typing import Any
@@ -11,7 +12,7 @@ import pytest
 import logeion
 from logeion import Acl, Topic, streams
 from logeion.client.admin.retention import parse_retention
-from logeion.streams import DAY
+from logeion.streams import DAY, views
 from logeion.streams.cluster import copies, table_warnings
 from logeion.streams.cluster.copies import wall_ms
 from logeion.streams.task.inputs import Fetched
@@ -69,6 +70,32 @@ def test_a_quiet_table_is_complete_while_its_broker_answers(connected: bool) -> 
     watch.check_fetch(Fetched([], 5, 0, connected), None, 9 * DAY)
     watch.note_processed(5)
     assert watch.check_fetch(Fetched([], 6, 0, True), None, 9 * DAY) != connected
+
+
+@pytest.mark.parametrize(("awake_ms", "warns"), [(1000, True), (60_000, False)])
+def test_an_answer_from_before_a_host_was_suspended_makes_no_table_complete(awake_ms: int, warns: bool) -> None:
+    watch = TombstoneWatch(5, 0)
+    for at_ms in (0, 9 * DAY, 9 * DAY + awake_ms):
+        watch.check_fetch(Fetched([], 5, 0, True), None, at_ms)
+        watch.note_processed(5)
+    assert watch.check_fetch(Fetched([], 6, 0, True), None, 9 * DAY + awake_ms) == warns
+
+
+@pytest.mark.second_tier
+def test_a_view_warns_once_if_it_was_behind_for_longer_than_tombstones_last(
+    scene: Scene, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    counter = scene.counter()
+    scene.start(counter.processor)
+    scene.send(counter.source, "a")
+    scene.read(counter.sink, 1)
+    with streams.view(scene.client, counter.counts) as counts:
+        for count, days in enumerate((0, 9, 18), 2):
+            monkeypatch.setattr(views, "wall_ms", itertools.repeat(wall_ms() + days * DAY).__next__)
+            scene.send(counter.source, "a")
+            until(lambda count=count: counts.get("a") == count, WAIT_S)
+            counts.catch_up()
+            assert caplog.text.count("may keep deleted keys") == min(days, 1)
 
 
 @pytest.mark.second_tier

@@ -1,4 +1,4 @@
-"""Finds out when a ``table_of`` may be wrong, because the brokers have deleted records of its topic. Pure."""
+"""Finds out when a ``table_of`` or a view may be wrong, because the brokers have deleted records of its topic. Pure."""
 
 from __future__ import annotations
 
@@ -8,6 +8,8 @@ from .inputs import Fetched
 
 # Kafka's default of delete.retention.ms.
 TOMBSTONES_KEPT_MS = 86_400_000
+# For this long after a host has resumed, a fetch may show an answer from before it was suspended.
+RESUME_MS = 10_000
 
 
 def may_lose_tombstones(retention: Retention | None, away_ms: int) -> bool:
@@ -27,11 +29,16 @@ class TombstoneWatch:
         self.complete_ms: int = complete_ms
         self._offset = offset
         self._end: tuple[int, int] | None = None  # an end of the partition that is not reached, and when it was seen
+        self._checked_ms: int | None = None
+        self._resumed_ms = -RESUME_MS
 
     def check_fetch(self, fetched: Fetched, retention: Retention | None, wall_ms: int) -> bool:
         """Returns whether the fetch has passed an offset without a record, where a tombstone may have been."""
         has_gap = fetched.offset - self._offset > len(fetched.records)
-        if self._end is None and (fetched.fresh or fetched.offset > self._offset):
+        if self._checked_ms is not None and may_lose_tombstones(retention, wall_ms - self._checked_ms):
+            self._resumed_ms = wall_ms
+        self._checked_ms, is_current = wall_ms, abs(wall_ms - self._resumed_ms) >= RESUME_MS
+        if self._end is None and is_current and (fetched.fresh or fetched.offset > self._offset):
             self._end = fetched.offset + fetched.lag, wall_ms
         self._offset = fetched.offset
         return has_gap and may_lose_tombstones(retention, wall_ms - self.complete_ms)
