@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 
+import httpx
 import pytest
 from playwright.sync_api import Page, expect
 
@@ -13,7 +17,7 @@ from logeion.testing.clusters import Cluster
 from tests.cli import commands
 from tests.console.pages import MARKUP, row
 from tests.console.test_console import browser, page  # noqa: F401
-from tests.harness.browser import running
+from tests.harness.browser import address, running
 from tests.harness.polling import until
 
 pytestmark = pytest.mark.second_tier
@@ -61,3 +65,15 @@ def test_a_restored_topic_lists_only_the_restore(nodes: Cluster, tmp_path: Path)
         assert done.returncode == 0, done.stderr
     [producer] = commands.as_json(nodes.bootstrap, "topic", "producers", topic)["rows"]
     assert (producer["client_id"], producer["records"]) == ("logeion-cli", 1)
+
+
+def test_a_silent_gateway_is_named_beside_the_producers_of_the_others(nodes: Cluster) -> None:
+    pid = next(actor["pid"] for actor in nodes.actors() if actor["id"].startswith("gateway/1"))
+    os.kill(pid, signal.SIGSTOP)
+    try:
+        listed = httpx.get(f"{address(nodes, 1)}/api/topic/producers?name=orders", trust_env=False, timeout=60).json()
+    finally:
+        with suppress(ProcessLookupError):  # its node may have ended it
+            os.kill(pid, signal.SIGCONT)
+    assert "a gateway of node 1 does not answer" in listed["problems"]
+    assert "shop" in [producer["client_id"] for producer in listed["rows"]]
