@@ -14,17 +14,13 @@ _TOPIC_MAX = 200
 
 
 def receipt_name(digest: bytes, topic: str, topic_id: str) -> str:
-    """The group for the input with this SHA-256. A topic that was deleted and created again gets other names.
-
-    The topic comes first, so that an ACL can give a team only the receipts of its own topics.
-    """
-    key = hashlib.sha256(digest + f"{topic} {topic_id}".encode()).hexdigest()[:32]
-    return f"{_PREFIX}{topic[:_TOPIC_MAX]}.{key}"
+    """The group for the input with this SHA-256. A topic that was deleted and created again gets other names."""
+    return _PREFIX + hashlib.sha256(digest + f"{topic} {topic_id}".encode()).hexdigest()[:32]
 
 
-def old_receipt_name(name: str) -> str:
-    """The name under which releases up to 0.3.0 know this receipt."""
-    return _PREFIX + name[-32:]
+def add_topic(name: str, topic: str) -> str:
+    """The receipt's other name. The topic comes first, so that an ACL can give a team only its own receipts."""
+    return f"{_PREFIX}{topic[:_TOPIC_MAX]}.{name.removeprefix(_PREFIX)}"
 
 
 def is_receipt(group: str) -> bool:

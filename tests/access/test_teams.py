@@ -109,38 +109,59 @@ def test_the_broker_tells_idle_hidden_readers_from_active_ones(monkeypatch, most
     assert [(row.active, row.idle) for row in rows] == [(True, not most), (False, True)]
 
 
-def test_a_team_imports_once_under_its_own_prefix_and_old_receipts_count(guarded, client, capsys, tmp_path):
+@pytest.mark.parametrize(
+    "kept",
+    [{"group": "describe"}, {"group": "describe", "transactional_id": "write"}, {"group": "read"}],
+    ids=["describe", "ids", "groups"],
+)
+def test_a_receipt_names_its_topic_only_if_the_plain_name_is_refused(guarded, client, capsys, tmp_path, kept):
+    topic = f"shop-{tmp_path.name}"
+
     async def find_id():
         async with logeion.aio.connect(guarded.bootstrap) as other:
-            return (await other.cluster.topic("shop-rows")).topic_id
+            return (await other.cluster.topic(topic)).topic_id
 
-    def old_name(content):
-        digest = hashlib.sha256(content).digest() + f"shop-rows {asyncio.run(find_id())}".encode()
-        return "logeion-produce-" + hashlib.sha256(digest).hexdigest()[:32]
+    def name_receipts(files, middle=""):
+        digests = [hashlib.sha256(file.encode()).digest() + f"{topic} {topic_id}".encode() for file in files]
+        return {f"logeion-produce-{middle}{hashlib.sha256(digest).hexdigest()[:32]}" for digest in digests}
 
-    def produce(*names):
+    def allow(operations, prefix="logeion-produce-", user="*"):
+        acls = [Acl(user, operation, kind, prefix, prefixed=True) for kind, operation in operations.items()]
+        client.admin.create_acls(acls)
+        return acls
+
+    def produce(names, *, succeeds=True):
         for name in names:
             (tmp_path / name).write_text(name)
         files = [str(tmp_path / name) for name in names]
-        code, _, err = run("produce", "shop-rows", *files, "--transaction", "-b", guarded.bootstrap, capsys=capsys)
-        assert code == 0, err
+        code, _, err = run("produce", topic, *files, "--transaction", "-b", guarded.bootstrap, capsys=capsys)
+        assert (code == 0) == succeeds, err
         return err
 
-    client.admin.create_topic("shop-rows", partitions=1)
-    client.admin.commit_group_offsets(old_name(b"old"), {TopicPartition("shop-rows", 0): 0})
+    def list_groups():
+        return {listed.group for listed in client.admin.groups()}
+
+    client.admin.create_topic(topic, partitions=1)
+    topic_id, before, needed = asyncio.run(find_id()), list_groups(), {"group": "read", "transactional_id": "write"}
     produce("a")
-    assert client.admin.group_offsets(old_name(b"a")), "0.3.0 would import the file again"
-    owners = {"other": "logeion-produce-", "*": "logeion-produce-shop-"}
-    sees_old = Acl("*", "describe", "group", "logeion-produce-", prefixed=True)
-    kinds = ("group", "transactional_id")
-    client.admin.create_acls(
-        [sees_old, *(Acl(user, "all", kind, owners[user], True) for user in owners for kind in kinds)]
-    )
-    assert "not checked" not in produce("old", "b")
-    client.admin.delete_acls([sees_old])
-    assert "not checked" in produce("old", "a", "b", "c")
-    produce("c")
-    assert committed(guarded.bootstrap, "shop-rows") == [b"a", b"b", b"c"]
+    allow(needed, user="other")
+    assert "lacks the DESCRIBE permission" in produce("b", succeeds=False)
+    broad = allow(needed)
+    allow(needed, "logeion-produce-shop-")
+    produce("ab")
+    assert list_groups() - before == name_receipts("ab")
+    assert topic not in repr(client.admin.transactions())
+
+    client.admin.delete_acls(broad)
+    partial = allow(kept)
+    assert "not checked" not in produce("ac")
+    client.admin.delete_acls(partial)
+    assert "not checked" in produce("acd")
+
+    allow(needed)
+    produce("de")
+    assert list_groups() - before == name_receipts("abde") | name_receipts("acd", f"{topic}.")
+    assert committed(guarded.bootstrap, topic) == [b"a", b"b", b"c", b"d", b"e"]
 
 
 def test_health_warns_of_the_topics_that_it_cannot_see(guarded, client, capsys):

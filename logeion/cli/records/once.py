@@ -5,13 +5,13 @@ offset of a group that is named after the file, as a receipt. That needs no topi
 expires by itself. The transactional id is the name of the first new file's receipt. A try fences the ids of all its new
 files before it looks, so it ends an earlier try that had another list of files.
 
-Up to 0.3.0 a receipt's name lacked the topic. Such receipts are read, and written as copies, where the user may do so.
+A receipt has two possible names. A command reads both, and writes one. It prefers the plain name, which 0.3.0 knows and
+which shows no topic to other teams. Only a user who is refused that name writes the name with the topic.
 """
 
 from __future__ import annotations
 
-import contextlib
-from collections.abc import Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any
 
 from logeion.cli.kit.common import CliError, as_cli_error
@@ -33,11 +33,13 @@ from logeion.errors import (
     LogeionError,
     TransactionalIdAuthorizationFailedError,
 )
-from logeion.wire.receipts import old_receipt_name, receipt_name
+from logeion.wire.apis import HeartbeatRequest, HeartbeatResponse
+from logeion.wire.receipts import add_topic, receipt_name
 
 # After a kill, readers of committed records wait for the timeout or for the second try. So a small input gets a short
 # timeout. The longest is what brokers allow by default.
 SHORTEST_S, LONGEST_S, BYTES_PER_S, FILES_PER_S = 60, 900, 50_000, 2
+_HEARTBEAT = 12
 
 
 class Once:
@@ -46,7 +48,8 @@ class Once:
     def __init__(self, topic: str, fingerprint: Fingerprint, timeout_s: int | None) -> None:
         self.committed: bool = False
         self._committing = False
-        self._sees_old_receipts = True
+        self._other_names: dict[str, str] = {}  # by the name that this command writes
+        self._hidden: set[str] = set()  # names that the user may not describe
         self._topic = topic
         self._fingerprint = fingerprint
         self._first = TopicPartition(topic, 0)
@@ -65,10 +68,7 @@ class Once:
         """Publishes the files that no earlier try has published. Raises CliError and BadLineError."""
         topic_id = (await cluster.topic(self._topic)).topic_id
         own = [receipt_name(digest, self._topic, topic_id) for digest in self._fingerprint.files]
-        joined = {
-            at: old_receipt_name(receipt_name(digest, self._topic, topic_id))
-            for at, digest in self._fingerprint.joined.items()
-        }
+        joined = {at: receipt_name(digest, self._topic, topic_id) for at, digest in self._fingerprint.joined.items()}
         if not own:
             return
         settings = settings | {
@@ -80,23 +80,18 @@ class Once:
             async with Producer(cluster, transactional_id=name, **settings) as fencing:
                 await fencing.transactions.begin(())
 
-        async def fence_old(name: str) -> None:
-            try:
-                await fence(name)
-            except LogeionError as error:
-                if not isinstance(error.__cause__ or error, TransactionalIdAuthorizationFailedError):
-                    raise
-
-        found = await self._receipts(cluster, own, stable=False)
-        unknown = [name for name in own if found.isdisjoint((name, old_receipt_name(name)))]
-        name, *others = dict.fromkeys(unknown or own[:1])
         try:
+            other = [add_topic(name, self._topic) for name in own]
+            if not await _try_name(cluster, joined[len(own) - 1, -1], fence):
+                own, other = other, own
+            self._other_names = dict(zip(own, other, strict=True))
+            found = await self._receipts(cluster, own, stable=False)
+            unknown = [name for name in own if found.isdisjoint((name, self._other_names[name]))]
+            name, *others = dict.fromkeys(unknown or own[:1])
             async with Producer(cluster, transactional_id=name, **settings) as producer:
                 await producer.prepare(self._topic)
                 await producer.transactions.begin(())  # ends the transaction of an earlier try
                 await for_each(others, fence)
-                if self._sees_old_receipts:
-                    await for_each({*map(old_receipt_name, (name, *others)), joined[len(own) - 1, -1]}, fence_old)
                 if not (new := await self._choose(cluster, publishing, own, joined)):
                     return
                 await self._send(cluster, producer, publishing, new)
@@ -106,9 +101,6 @@ class Once:
                 self._committing = True
                 await producer.transactions.commit()
                 self.committed = True
-                # The files are in, so a failure of these copies must not fail the command.
-                with contextlib.suppress(LogeionError):
-                    await self._copy_receipts(cluster, new)
         except TransactionError as error:
             cause = error.__cause__
             shown = as_cli_error(cause if isinstance(cause, KafkaError) else error)
@@ -124,31 +116,14 @@ class Once:
 
     async def _receipts(self, cluster: Cluster, names: Iterable[str], *, stable: bool) -> set[str]:
         """Those of these receipts that exist, under either name. ``stable`` waits for those in open transactions."""
-        asked = set(names)
-        old = set(map(old_receipt_name, asked))
-        asked = asked | old if self._sees_old_receipts else asked - old
-        found = await GroupOffsets(cluster).committed_of(asked, [self._first], stable=stable)
-        denied = {name for name in old if isinstance(found.get(name), GroupAuthorizationFailedError)}
-        if denied == old:
-            self._sees_old_receipts = False
+        asked = {either for name in names for either in (name, self._other_names.get(name, name))}
+        found = await GroupOffsets(cluster).committed_of(asked - self._hidden, [self._first], stable=stable)
         for name, offsets in found.items():
-            if isinstance(offsets, LogeionError) and name not in denied:
+            if isinstance(offsets, GroupAuthorizationFailedError) and name not in self._other_names:
+                self._hidden.add(name)
+            elif isinstance(offsets, LogeionError):
                 raise offsets
-        return {name for name, offsets in found.items() if offsets} - denied
-
-    async def _copy_receipts(self, cluster: Cluster, names: Iterable[str]) -> set[str]:
-        """Writes these receipts under their old names, if the user may. Returns the written names."""
-        if not self._sees_old_receipts:
-            return set()
-        calls, offsets, written = GroupOffsets(cluster), await self._offsets(cluster), set[str]()
-
-        async def write(name: str) -> None:
-            with contextlib.suppress(GroupAuthorizationFailedError):
-                await calls.commit(name, offsets)
-                written.add(name)
-
-        await for_each(set(map(old_receipt_name, names)), write)
-        return written
+        return {name for name, offsets in found.items() if offsets} - self._hidden
 
     async def _offsets(self, cluster: Cluster) -> dict[TopicPartition, int]:
         """A receipt's offset. Any would do, but a late one shows little lag."""
@@ -158,28 +133,25 @@ class Once:
         self, cluster: Cluster, publishing: Publishing, own: list[str], joined: dict[tuple[int, int], str]
     ) -> dict[str, int]:
         """The positions of the new files, by receipt. Renews the other files' receipts, so that these do not expire."""
+        if joined[0, -1] in self._hidden:
+            joined = {}  # each would be refused too, in a request of its own
         found = await self._receipts(cluster, [*own, *joined.values()], stable=True)
         # Earlier versions wrote one receipt for all files of a command.
         shared = [(last, gap, name) for (last, gap), name in joined.items() if name in found]
-
-        def receipts_of(at: int) -> list[str]:
-            single = [name for name in (own[at], old_receipt_name(own[at])) if name in found]
-            return single + [group for last, gap, group in shared if gap != at <= last]
-
-        if published := {name for at, name in enumerate(own) if receipts_of(at)}:
-            calls, offsets = GroupOffsets(cluster), await self._offsets(cluster)
-            await for_each(published, lambda name: calls.commit(name, offsets))
-            found |= published | await self._copy_receipts(cluster, published)
         new: dict[str, int] = {}
         for at, (name, file) in enumerate(zip(own, publishing.names, strict=True)):
-            if name in published:
-                delete = again("group delete " + " ".join(dict.fromkeys(receipts_of(at))))
+            groups = [*found & {self._other_names[name]}, *(group for last, gap, group in shared if gap != at <= last)]
+            if groups or name in found:
+                delete = again("group delete " + " ".join(dict.fromkeys([name, *groups])))
                 what = file if len(own) > 1 else "this input"
                 note(f"note: {what} is already in {self._topic}; `{delete}` allows it again")
             elif new.setdefault(name, at) != at:
                 note(f"note: {file} is left out, because it has the same bytes as {publishing.names[new[name]]}")
-        if new and not self._sees_old_receipts:
-            note("note: imports by Logeion 0.3.0 or earlier are not checked: this user may not describe their receipts")
+        if published := set(own) - new.keys():
+            calls, offsets = GroupOffsets(cluster), await self._offsets(cluster)
+            await for_each(published, lambda name: calls.commit(name, offsets))
+        if new and self._hidden:
+            note("note: imports with other permissions are not checked: this user may not describe their receipts")
         return new
 
     async def _send(self, cluster: Cluster, producer: Producer, publishing: Publishing, new: dict[str, int]) -> None:
@@ -201,4 +173,21 @@ class Once:
             )
 
 
+async def _try_name(cluster: Cluster, name: str, fence: Callable[[str], Awaitable[None]]) -> bool:
+    """Whether the user may use this name as a group and as a transactional id. If so, the id is now fenced."""
+    # A heartbeat needs the same permission on a group as a commit, but creates no group.
+    request = HeartbeatRequest(group_id=name, member_id="none")
+    try:
+        answer = await GroupOffsets(cluster).ask(name, _HEARTBEAT, request, HeartbeatResponse)
+        if answer.error_code == GroupAuthorizationFailedError.code:
+            return False
+        await fence(name)
+    except LogeionError as error:
+        if isinstance(error, _REFUSED) or isinstance(error.__cause__, _REFUSED):
+            return False
+        raise
+    return True
+
+
+_REFUSED = (GroupAuthorizationFailedError, TransactionalIdAuthorizationFailedError)
 _TIMED_OUT = ("PRODUCER_FENCED", "INVALID_PRODUCER_EPOCH", "INVALID_TXN_STATE", "TRANSACTION_ABORTABLE")
