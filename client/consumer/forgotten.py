@@ -34,7 +34,8 @@ class Finalizer(Generic[T]):
         self, consumer: T, close: Callable[[T], Coroutine[Any, Any, None]], loop: asyncio.AbstractEventLoop
     ) -> None:
         self.stand_in: T = object.__new__(type(consumer))
-        self.stand_in.__dict__ = consumer.__dict__
+        # Python 3.13.0 keeps the values of an object's first dict in the object, and clears them when it collects that.
+        self.stand_in.__dict__ = consumer.__dict__ = dict(vars(consumer).items())
         self._close, self._loop, self._pid = close, loop, os.getpid()
         self._member: Member | None = None
         self._finalize = weakref.finalize(consumer, self._on_collected)

@@ -9,6 +9,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -96,6 +97,21 @@ def test_a_consumer_in_a_cycle_is_collected_for_the_one_that_waits(client: logei
     gc.enable()
     del cycle
     assert read_next_offset(client, topic) == 1
+
+
+def test_the_stand_in_keeps_the_attributes_of_a_collected_cycle() -> None:
+    class Owner:
+        def __init__(self) -> None:
+            self.offsets = [1]
+
+    cycle: list[Any] = [Owner()]
+    cycle.append(cycle)
+    loop = Mock()
+    stand_in = forgotten.Finalizer(cycle[0], Mock(), loop).stand_in
+    cycle[0].later = [2]
+    del cycle
+    gc.collect()
+    assert loop.call_soon_threadsafe.called and vars(stand_in) == {"offsets": [1], "later": [2]}
 
 
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
