@@ -227,9 +227,9 @@ def test_a_queue_is_shown_with_its_counts(page: Page, nodes: Cluster) -> None:
     with busy_queue(nodes, "mail"):
         page.goto("/")
         click(page, "Queues")
-        expect(row(page, "mail").locator("td.number")).to_have_text(["1", "4", "3", "2", "1"])
+        expect(row(page, "mail").locator("td.number")).to_have_text(["1", "4", "3", "2", "1", "0"])
         click(page, "mail")
-        expect(row(page, "mail-0").locator("td.number")).to_have_text(["5", "4", "3", "2", "1"])
+        expect(row(page, "mail-0").locator("td.number")).to_have_text(["5", "4", "3", "2", "1", "0"])
         page.set_viewport_size(PHONE)
         assert page.evaluate("document.documentElement.scrollWidth") == PHONE["width"]
 
@@ -363,6 +363,8 @@ def test_prometheus_has_data_for_every_panel_and_rule(nodes: Cluster, tmp_path: 
     in_rules = re.findall(r"\b(?:kafka|logeion|process)_\w+", prometheus.rules())
     # These nodes have no certificate. tests/console/test_security_metrics.py has a node with some.
     in_rules = [name for name in in_rules if "certificate" not in name]
+    # These need a consumer, or its failure. tests/progress/test_incidents.py has them.
+    in_rules = [name for name in in_rules if not name.startswith(("logeion_consumergroup_", "logeion_queue_"))]
     with with_source(tmp_path, nodes) as pair, dashboards.scraping(nodes, tmp_path) as evaluate:
         pair.mirrored("standby")
         tiered = nodes.topic(configs={"remote.storage.enable": "true"})

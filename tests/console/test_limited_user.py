@@ -61,7 +61,7 @@ def test_hidden_figures_are_unknown(users: Users, page: Page) -> None:
         expect(tiles.first).to_have_text("\N{EN DASH}")
         expect(row(page, "ours-0").locator("b")).to_have_text("1")
     visit(page, "queue?name=closed-queue")
-    expect(tiles).to_have_text(["\N{EN DASH}"] * 4)
+    expect(tiles).to_have_text(["\N{EN DASH}"] * 5)
     expect(page.locator("main")).to_contain_text("none of its partitions")
     with users.root.consume("secret", group="mixed-group", enable_auto_commit=False) as consumer:
         assert consumer.poll(WITHIN_S)

@@ -56,6 +56,7 @@ USERS: dict[str, list[tuple[Any, ...]]] = {
     "elsewhere": [("all", "topic", "*", False, False, "127.0.0.9")],
 }
 DENIED = "denied"
+TRIMMED = "ours-trimmed"
 TOPICS, GROUPS, QUEUES = ("ours", "secret"), ("ours-group", "secret-group"), ("ours-queue", "secret-queue")
 ORDERS = f"{ORDERS_PREFIX}ours"
 SCRATCH, PLACE = "ours-scratch", TopicPartition("ours", 0)
@@ -85,8 +86,12 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
         standby = MirrorDefinition(name="standby", source=Source("127.0.0.1:1", "SSL"))
         users.admin.create_mirror(standby, Secrets(files={"ssl_cafile": b"secret"}))
         both = {TopicPartition(topic, 0): 0 for topic in TOPICS}
+        users.admin.create_topic(TRIMMED, partitions=1)
+        for _ in range(2):
+            users.nodes.produce(TRIMMED, b"unread")
+        users.admin.delete_records(TRIMMED, 0, 2)
         for group, queue in zip(GROUPS, QUEUES, strict=True):
-            users.admin.commit_group_offsets(group, both)
+            users.admin.commit_group_offsets(group, both | {TopicPartition(TRIMMED, 0): 0})
             users.admin.reset_queue(queue, both)
         users.admin.create_topic(LETTERS.topic, partitions=1, configs={"errors.deadletterqueue.group.enable": "true"})
         keep_dead_letters(users.root, "ours-queue", copies=True, topic=LETTERS.topic)
@@ -103,8 +108,10 @@ def users(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Users]:
         assert http.post("/api/topic/create", json={"name": "secret-act"}).status_code == 200
 
         def settled() -> bool:
-            counts = [http.get(f"/api/{what}").json()["total"] for what in ("groups", "queues", "subjects")]
-            return counts == [3, 2, 2] and len(http.get("/api/transactions").json()["partitions"]) == 2
+            counts = [
+                http.get(f"/api/{what}").json()["total"] for what in ("groups", "queues", "subjects", "attention")
+            ]
+            return counts == [3, 2, 2, 2] and len(http.get("/api/transactions").json()["partitions"]) == 2
 
         until(settled, WITHIN_S, "all figures")
         yield users
@@ -251,8 +258,13 @@ READS = {
         lambda port, name: {where.topic for where in port.admin.group_offsets(name)},
         GROUPS,
     ),
-    # These groups have no problem. tests/progress/test_incidents.py has the findings of a restricted user.
-    "/api/attention": Read("match=-group", lambda answer: answer["rows"], lambda port, _: []),
+    "/api/attention": Read(
+        "",
+        lambda answer: column(answer, "name"),
+        lambda port, _: {
+            name for name, topics in topics_by(port.admin.group_offsets, GROUPS).items() if TRIMMED in topics
+        },
+    ),
     "/api/queues": Read("", _topics_of_rows, lambda port, _: topics_by(port.admin.queue_backlog, QUEUES)),
     "/api/queue": Read(
         "name={}",

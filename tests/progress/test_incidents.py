@@ -13,6 +13,7 @@ from confluent_kafka import Consumer, Producer
 from playwright.sync_api import expect
 
 from logeion import TopicPartition
+from logeion.cli.generate import prometheus
 from tests.console.pages import MARKUP, row, visit, watched
 from tests.console.users import whole, with_users
 from tests.harness.browser import PHONE, address, chromium, token
@@ -162,6 +163,10 @@ def test_commands_console_and_metrics_give_the_same_states(users, run):
         read_metrics,
     ):
         eventually(lambda read=read: expected <= read(), read)
+    in_rules = set(re.findall(r"logeion_(?:consumergroup|queue)_\w+", prometheus.rules()))
+    eventually(
+        lambda: in_rules <= set(re.findall(r"\n(\w+)\{", http.get("/metrics/cluster").text)), "the rules' metrics"
+    )
     (event,) = whole(http, "/api/events?match=group.deleted_unread").json()["events"]
     assert event["fields"] == {"group": "mailer", "topic": "mails", "offsets": 30}
 
