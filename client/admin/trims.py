@@ -22,6 +22,9 @@ from .places import Placed
 from .probe import records_ends
 from .queues import SHARE, Queues
 
+# How long the console, and a trim that asks nobody, look for the groups that lose records.
+PREDICT_S = 4.0
+
 Cuts = Mapping[TopicPartition, Placed]
 
 

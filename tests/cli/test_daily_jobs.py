@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -96,6 +97,16 @@ def test_a_trim_names_its_bytes_and_the_groups_that_lose_records(run: Run, boots
         before = measure_size()
         freed = json.loads(run(f"topic trim bulky {place} --yes -o json"))["freed_bytes"]
         assert before - measure_size() == freed > 1_200_000
+
+
+def test_an_unattended_trim_does_not_wait_for_silent_groups(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("lines").write_text("a\n")
+    run("topic create urgent -p 1")
+    run("produce urgent lines -k key")
+    monkeypatch.setattr("logeion.client.admin.trims.PREDICT_S", 0.2)
+    monkeypatch.setattr("logeion.client.admin.groups.Groups.groups", lambda self: asyncio.Event().wait())
+    answer = json.loads(run("topic trim urgent --all --yes --timeout 86400 -o json"))
+    assert answer["done"] and not answer["all_groups"]
 
 
 def test_a_running_group_forgets_only_a_topic_that_it_does_not_read(run: Run, bootstrap: str) -> None:

@@ -8,7 +8,7 @@ from msgspec import Meta
 
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.places import Place, Placed, find_place
-from logeion.client.admin.trims import predict_trim
+from logeion.client.admin.trims import PREDICT_S, predict_trim
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
 from logeion.client.positions import TopicPartition
@@ -18,9 +18,6 @@ from logeion.wire.errors import UnknownMemberIdError
 from ...runtime.cluster.permissions import DELETE, GROUP, READ, TOPIC
 from ..monitor.queries import LAST, Number
 from .kafka import Body, Destroying, Kafka, Name, Partition
-
-# How long a trim looks for the groups that lose records.
-PREDICT_S = 4.0
 
 Partitions = Annotated[str, Meta(pattern=r"\A[^:]{1,1000}(:[0-9]{1,9})?\Z")]
 

@@ -59,7 +59,7 @@ def trim(
 
     It also shows the disk space that comes back, and the groups and queues that have not read the records.
     """
-    from logeion.client.admin.trims import predict_trim
+    from logeion.client.admin.trims import PREDICT_S, predict_trim
 
     if [before_offset is not None, before_time is not None, everything].count(True) != 1:
         raise click.UsageError("give exactly one of --before-offset, --before-time and --all")
@@ -70,7 +70,8 @@ def trim(
     plan = run_client(bootstrap, timeout_s, lambda cluster: _plan(cluster, topics, before_offset, when))
     rows = [(*where, *placed) for where, placed in plan.items()]
     cuts = {where: placed.offset for where, placed in plan.items() if placed.offset > placed.start}
-    effects = run_client(bootstrap, timeout_s, lambda cluster: predict_trim(cluster, plan, timeout_s / 2))
+    within_s = min(timeout_s / 2, PREDICT_S) if yes and not dry_run else timeout_s / 2
+    effects = run_client(bootstrap, timeout_s, lambda cluster: predict_trim(cluster, plan, within_s))
     if output != "json":
         print_table([column.replace("_", " ") for column in COLUMNS], rows)
     if cuts:
