@@ -31,7 +31,8 @@ Cuts = Mapping[TopicPartition, Placed]
 class TrimEffects(NamedTuple):
     """``freed_bytes`` count one replica; None if a leader does not tell them.
 
-    ``unread`` has the offsets that each group or queue loses, the most first. Without ``all_groups`` some are missing.
+    ``unread`` has the offsets that each group or queue loses, the most first and idle groups last.
+    Without ``all_groups`` some are missing.
     """
 
     freed_bytes: int | None
@@ -49,13 +50,14 @@ async def predict_trim(cluster: Cluster, plan: Cuts, within_s: float) -> TrimEff
     cuts = {where: placed for where, placed in plan.items() if placed.offset > placed.start}
     if not cuts:
         return TrimEffects(0, {}, True)
-    freed, unread, all_groups = None, dict[str, int](), False
+    freed, unread, all_groups = None, dict[GroupListing, int](), False
     with suppress(LogeionError, TimeoutError):
         async with clock.timeout(within_s):
             await cluster.refresh(list(by_topic(cuts)))
             freed = await _count_bytes(cluster, cuts)
             all_groups = await _count_unread(cluster, cuts, unread)
-    return TrimEffects(freed, dict(sorted(unread.items(), key=lambda item: (-item[1], item[0]))), all_groups)
+    groups = sorted(unread, key=lambda listed: (listed.idle, -unread[listed], listed.group))
+    return TrimEffects(freed, {listed.group: unread[listed] for listed in groups}, all_groups)
 
 
 async def _count_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
@@ -79,7 +81,7 @@ async def _count_bytes(cluster: Cluster, cuts: Cuts) -> int | None:
     return sum(sizes) if len(sizes) == len(cuts) else None
 
 
-async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[str, int]) -> bool:
+async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[GroupListing, int]) -> bool:
     """Fills ``unread``, which so outlasts a timeout. Returns whether all groups have answered."""
     admin, all_groups = Queues(cluster), True
     ends = await records_ends(cluster, cuts)
@@ -112,7 +114,7 @@ async def _count_unread(cluster: Cluster, cuts: Cuts, unread: dict[str, int]) ->
             for where, offset in positions.items()
             if (cut := cuts.get(where))
         ):
-            unread[listed.group] = lost
+            unread[listed] = lost
 
     # The groups in use come first, in case the time is too short for all.
     groups.sort(key=lambda listed: listed.idle)

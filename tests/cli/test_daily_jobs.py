@@ -6,10 +6,12 @@ import asyncio
 import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 
 import logeion
+from logeion.client.admin.groups import GroupListing, Groups
 from tests.cli import test_usage
 from tests.harness.broker import running_broker
 from tests.harness.in_process import records, values
@@ -99,12 +101,26 @@ def test_a_trim_names_its_bytes_and_the_groups_that_lose_records(run: Run, boots
         assert before - measure_size() == freed > 1_200_000
 
 
+def test_idle_groups_do_not_hide_a_group_in_use(run: Run, bootstrap: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    Path("lines").write_text("a\nb\n")
+    run("topic create aged -p 1")
+    run("produce aged lines")
+    groups = [GroupListing(name, "classic", "Empty", "", name == "idle") for name in ("idle", "used")]
+    with logeion.connect(bootstrap) as client:
+        for offset, listed in enumerate(groups):
+            client.admin.commit_group_offsets(listed.group, {logeion.TopicPartition("aged", 0): offset})
+    monkeypatch.setattr(Groups, "groups", AsyncMock(return_value=groups))
+    monkeypatch.setattr("logeion.cli.admin.trim.NAMED_MAX", 1)
+    asked = run("topic trim aged --all", code=2)
+    assert "'used' loses 1 unread offset" in asked and "1 more group " in asked
+
+
 def test_an_unattended_trim_does_not_wait_for_silent_groups(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
     Path("lines").write_text("a\n")
     run("topic create urgent -p 1")
     run("produce urgent lines -k key")
     monkeypatch.setattr("logeion.client.admin.trims.PREDICT_S", 0.2)
-    monkeypatch.setattr("logeion.client.admin.groups.Groups.groups", lambda self: asyncio.Event().wait())
+    monkeypatch.setattr(Groups, "groups", lambda self: asyncio.Event().wait())
     answer = json.loads(run("topic trim urgent --all --yes --timeout 86400 -o json"))
     assert answer["done"] and not answer["all_groups"]
 

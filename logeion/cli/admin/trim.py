@@ -96,7 +96,7 @@ def _note_effects(effects: TrimEffects) -> None:
     for group, unread in list(effects.unread.items())[:NAMED_MAX]:
         note(f"warning: group {group!r} loses {count(unread, 'unread offset')}")
     if len(effects.unread) > NAMED_MAX:
-        note(f"warning: {len(effects.unread)} groups in all lose unread offsets; -o json lists them")
+        note(f"warning: -o json lists {count(len(effects.unread) - NAMED_MAX, 'more group')} with unread offsets")
     if not effects.all_groups:
         note("warning: some groups could not be checked, and may lose unread records")
 
