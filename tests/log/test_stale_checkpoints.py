@@ -136,3 +136,18 @@ def test_a_truncation_syncs_the_synced_end_that_a_killed_process_has_lowered() -
     disk.crash_host("lost", "kept")
     found = Log.open(DIRECTORY, log.config, files=disk, now_ms=NOW, replicated=True)
     assert records_of(found) == {0: b"kept"}
+
+
+def test_a_power_cut_does_not_bring_back_the_checkpoint_that_a_start_has_dropped() -> None:
+    log = fill_and_compact(disk := MemoryDisk())
+    log.reset(0)
+    log.store.replace(names.CLEANER, checkpoints.encode_offset(END), durable=True)
+    log.store.replace(names.GAPS_END, checkpoints.encode_synced_end(END), durable=True)
+    disk.sync_all(str(DIRECTORY))
+    disk.crash_process()
+    delete_key(log := open_compacted(disk))
+    append(log, *[b"new"] * END)
+    disk.crash_host("kept", "lost")
+    log = open_compacted(disk)
+    assert log.end_offset > END
+    assert expire_tombstones(log) == {b"new"}

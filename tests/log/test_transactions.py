@@ -332,3 +332,21 @@ def live(seed: int) -> None:
 @pytest.mark.parametrize("seed", range(40))
 def test_a_reader_gets_exactly_the_committed_records_whatever_happens_to_the_log(seed: int) -> None:
     live(seed)
+
+
+def test_a_truncation_does_not_reopen_a_transaction_whose_marker_is_compacted_away() -> None:
+    log = leader(**COMPACTED)
+    # The large keys keep the two segments from being merged. The snapshot between them has the open transaction.
+    write(log, -1, b"a" * 300)
+    write(log, 1, sequence=0)
+    log.roll()
+    end(log, 1, False)
+    kept, removed = write(log, -1, b"b" * 300), write(log, -1)
+    write(log, 1, b"next", sequence=1)
+    end(log, 1, True)
+    for later in (0, 100, 200):
+        write(log, -1, b"%d" % later)
+        compact_all(log, NOW + later)
+    assert 2 in log.segments and markers_of(log)[0].base_offset > removed
+    log.truncate(removed)
+    assert (log.last_stable_offset, committed(log)) == (removed, [0, kept])

@@ -4,7 +4,11 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from logeion.actors import messages as m
+from logeion.actors.coordinator.pending import Pending
+from logeion.actors.coordinator.stored import Stored
 from logeion.wire import errors
 from tests.actors.coordinator.test_machine import TOPIC_ID, Driver
 
@@ -78,3 +82,12 @@ def test_a_position_in_doubt_is_deleted_with_its_group_or_topic() -> None:
     commit(group)
     assert group.ask(m.DeleteGroup(group="g")).code == 0
     assert [stored.value for stored in group.log] == [None] and not group.machine.exists
+
+
+@pytest.mark.parametrize("later_commits", [False, True])
+def test_an_earlier_offset_counts_unless_a_later_transaction_commits_its_own(later_commits: bool) -> None:
+    pending, earlier, later = Pending(), Stored(b"key", b"5"), Stored(b"key", b"9")
+    pending.add(1, "g", earlier)
+    pending.add(2, "g", later)
+    assert pending.end(2, later_commits) == [("g", later if later_commits else None)]
+    assert pending.end(1, True) == [("g", None if later_commits else earlier)]

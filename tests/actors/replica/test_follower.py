@@ -6,6 +6,7 @@ import asyncio
 import errno
 import random
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 
@@ -356,3 +357,35 @@ def test_a_log_that_another_process_holds_is_not_taken(tmp_path: Path) -> None:
             world.close()
 
     asyncio.run(run())
+
+
+@running
+async def test_a_restarted_follower_syncs_its_records_before_it_confirms_them(world: World) -> None:
+    leader = await world.lead(1, isr=[1, 2])
+    await world.append(batch(b"a"), acks=1)
+    world.directory(2).parent.mkdir()
+    killed = world.opened(2)
+    killed.append_fetched(world.bytes_of(1), now_ms=world.system.now_ms())
+    killed.close(clean=False)
+    follower = world.follow(2)
+    await until(lambda: leader.log.high_watermark == 1)
+    assert follower.log.synced_end == 1
+
+
+@running
+async def test_a_trim_that_waits_through_a_truncation_spares_the_new_records(world: World) -> None:
+    await world.lead(1, isr=[1])
+    follower = world.follow(2)
+    await world.append(*[batch(b"old")] * 3)
+    await world.agreed(2)
+    assert world.lane is not None
+    with patch.object(follower.upkeep, "trim") as trim:
+        await world.lane.request(TrimLog(epoch=1, offset=2), timeout_s=25)
+        await until(lambda: trim.called)
+        world.kill_leader()
+        await world.lead(3, isr=[3])
+        await world.append(*[batch(b"new")] * 4)
+        await world.agreed(2)
+    follower.upkeep.trim(*trim.call_args.args)
+    await until(lambda: not follower.upkeep.jobs.busy)
+    assert follower.log.start_offset == 0

@@ -612,3 +612,13 @@ def test_only_the_whole_last_append_is_kept_for_followers(world):
     replica.produce(b"b")
     assert log.links.last_append(first + size, size) == log.active.read(first + size, size)
     assert log.links.last_append(first, size) == log.links.last_append(first, 2 * size) == b""
+
+
+def test_applied_entries_survive_a_second_power_cut_once_their_links_are_gone(world):
+    (replica,) = joined(world, 1)
+    produce(world, [replica], b"acknowledged")
+    disk = after_power_cut(world)
+    redo.detach(Store(disk, replica.directory))
+    disk.crash_host("lost", "lost")
+    assert links(disk) == []
+    assert records_of(reopen(disk, replica)).get(JOINED) == b"acknowledged"

@@ -13,6 +13,7 @@ from logeion.actors.storage.shared_syncs import WRITTEN_ALONG
 from logeion.actors.storage.syncer import JOIN_PAUSE_S, MANY_LOGS
 from logeion.log.disk import journal
 from logeion.log.disk.journal import ENTRY_BYTES
+from logeion.log.formats import checkpoints, names
 from tests.actors.storage.test_journal import JOINED, after_power_cut, joined, links, produce, reopen, wait
 from tests.log.sync_world import SyncWorld
 from tests.log.world import records_of
@@ -192,3 +193,13 @@ def test_a_power_cut_loses_no_acknowledged_record_in_any_order_of_syncs(world, m
     assert all(replica.ends[-1] == replica.log.end_offset and not replica.errors for replica in served)
     wait(world, 4 * MAX_AGE_S)
     assert links(world.disk) == []
+
+
+def test_the_saved_end_excludes_records_that_only_the_journal_has(world):
+    replica = renewing(world)
+    world.system.pool.work()
+    assert is_acknowledged_without_a_thread(world, replica, b"only in the journal")
+    replica.log.durability.raise_saved_end()
+    segment = replica.log.store.path(replica.log.active.name + names.LOG)
+    assert b"only in the journal" not in after_power_cut(world).names[segment].data
+    assert replica.log.store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) == JOINED + 1

@@ -1,4 +1,4 @@
-"""The markers of a large transaction do not flood slow leaders."""
+"""Markers reach each partition of a transaction, and do not flood slow leaders."""
 
 from unittest.mock import Mock
 
@@ -22,3 +22,16 @@ def test_further_markers_wait_for_answers_but_not_for_a_leader_that_fails():
     for call in lanes.call.call_args_list[:10]:
         call.args[3](LaneClosed("no leader"))
     assert sent_after_a_while() == WINDOW + 10 + 10
+
+
+def test_a_topic_that_is_newer_than_the_metadata_gets_its_marker_later():
+    timers, lanes, topics = [], Mock(), Mock(applied=6, image=Mock(topic=lambda name: None))
+    loop = Mock(call_later=lambda delay, *timer: timers.append(timer))
+    markers = Markers(loop, topics, lanes, 1, Mock())
+    markers.metadata_needed = 7
+    markers.write(Mock(transactional_id="t", transaction=Mock(partitions=[("new", 0)])))
+    assert not loop.call_soon.called, "the transaction has ended without its marker"
+    topics.applied, topics.image = 7, Mock()
+    call, *arguments = timers.pop()
+    call(*arguments)
+    assert lanes.call.call_count == 1
