@@ -151,3 +151,23 @@ def test_a_power_cut_does_not_bring_back_the_checkpoint_that_a_start_has_dropped
     log = open_compacted(disk)
     assert log.end_offset > END
     assert expire_tombstones(log) == {b"new"}
+
+
+def test_a_start_syncs_the_checkpoint_that_a_killed_truncation_has_dropped(monkeypatch) -> None:
+    log = fill_and_compact(disk := MemoryDisk())
+    disk.sync_all(str(DIRECTORY))
+    rename = disk.rename
+
+    def rename_and_die(source, target):
+        rename(source, target)
+        if target.endswith(names.CLEANER):
+            raise Crash
+
+    with monkeypatch.context() as patch, pytest.raises(Crash):
+        patch.setattr(disk, "rename", rename_and_die)
+        log.truncate(3)
+    disk.crash_process()
+    delete_key(log := open_compacted(disk))
+    append(log, *[b"new"] * END)
+    disk.crash_host("kept", "lost")
+    assert b"deleted" not in expire_tombstones(open_compacted(disk))

@@ -26,7 +26,10 @@ def reset_if_above(store: Store, offset: int) -> None:
 
     A checkpoint above the log's end may be left from an earlier release's reset, so no part of it is trusted.
     """
-    if (checkpoint := read(store)) <= offset:
+    checkpoint = store.decoded(names.CLEANER, checkpoints.decode_offset)
+    if checkpoint == 0:
+        store.sync_names()  # an earlier process may have died before the last step below
+    if checkpoint is None or checkpoint <= offset:
         return
     if gaps.recorded(store) is not None:
         gaps.allow(store, checkpoint, checkpoint)  # an older release has noted its gaps only in the checkpoint
