@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 
 from logeion.actors.runtime.cluster.confirmation import Confirmation
@@ -46,10 +48,13 @@ def test_one_seed_keeps_the_rules_and_is_one_history() -> None:
     assert first.digest() == second.digest()
 
 
-def test_a_watermark_saved_just_before_a_crash_is_no_new_one_after_an_unclean_election() -> None:
-    world = TieringWorld(567)
-    tell(world)
-    assert any("is elected uncleanly" in line for line in world.engine.trace)
+@pytest.mark.parametrize(("found", "known"), [(3, 5), (8, 8), (12, 9)])
+def test_the_judge_takes_a_watermark_saved_just_before_a_crash_for_no_new_one(found, known) -> None:
+    """After an unclean election, a new watermark over the old records would be a violation."""
+    judge, replica = TieringWorld(2).judge, SimpleNamespace(saved_watermark=5, high_watermark=9)
+    judge.replica = lambda host, truth: replica
+    judge.reopened(1, None, found)
+    assert replica.high_watermark == known
 
 
 def test_the_judge_sees_a_cut_off_follower_that_keeps_its_reader(monkeypatch: pytest.MonkeyPatch) -> None:
