@@ -153,6 +153,7 @@ def _essence(value: Any) -> str:
     if not isinstance(value, a.Struct):
         return str(value)
     fields = msgspec.structs.asdict(value)
+    assert not fields.pop("warning", ""), "only a client that asks gets Logeion's own field"
     return " ".join(_essence(fields[key]) for key in fields if key not in ("error_message", "throttle_time_ms"))
 
 
