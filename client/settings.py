@@ -132,8 +132,7 @@ class FetchSettings(TypedDict, total=False):
     """How much the consumer fetches ahead of the program. Default: ``33_554_432``."""
     auto_offset_reset: Literal["earliest", "latest", "none"]
     """Where to read without a committed offset, or if the position is no longer in the log. ``"none"`` raises an error.
-    Unless you set it, a consumer whose position retention has deleted goes on at the oldest record.
-    Default: ``"latest"``."""
+    Default: the oldest record if retention has deleted the position, else ``"latest"``."""
     isolation_level: Literal["read_uncommitted", "read_committed"]
     """With ``"read_committed"`` the records of open and aborted transactions are left out. Default:
     ``"read_uncommitted"``."""
