@@ -16,9 +16,10 @@ from logeion.console.progress import STUCK_MS, History, Member
 from logeion.log.steps import Steps
 from logeion.wire.receipts import REDRIVE_PREFIX, is_receipt
 
-from ..messages import Assignee, GroupPositions, LogEnds, OffsetsMissed
+from ..messages import Assignee, FetchGap, GroupPositions, LogEnds, OffsetsMissed
 from ..metadata.image import Key, MetadataImage
 from ..runtime.cluster.group_positions import find_offsets, find_owners
+from .assignees import TEXT_MAX
 
 STUCK_S = STUCK_MS / 1000
 # Clients' default interval of commits. A consumer is behind if a record waits twice as long for its commit.
@@ -40,6 +41,7 @@ class _Partition:
     committed: int | None
     end: int = -1
     lag: int = 0
+    moved_at: float = -math.inf
     assigned: bool = False
     assigned_at: float = -math.inf
     member: Member | None = None
@@ -65,6 +67,9 @@ class _Partition:
     def is_behind(self, now: float) -> bool:
         return now - self.goal_at >= BEHIND_S
 
+    def is_idle_behind(self, now: float) -> bool:
+        return self.is_behind(now) and now - self.moved_at >= STUCK_S
+
     def is_standalone(self, now: float) -> bool:
         """One commit alone may be an operator's reset."""
         before, last = self.standalone_at
@@ -77,27 +82,50 @@ class _Partition:
     def end_standstill(self) -> None:
         self.standstill_at, self.assigned_s, self.attempts = None, 0.0, 0
 
+    def is_overtaken(self, log: LogEnds) -> bool:
+        """Whether offsets are gone that the last sample has neither seen committed nor counted as missed."""
+        return self.committed is not None and max(self.committed, self.read_to, self.missed_to) < log.start
+
+    def count_skipped(self, committed: int | None, gaps: Iterable[FetchGap], reader: Member | None, now: float) -> int:
+        """The deleted offsets that the consumer has asked for in vain, and that its new commit has passed."""
+        if committed is None or self.committed is None:
+            return 0
+        members = [member for member in (reader, self.member if self.assigned else None) if member]
+        new = 0
+        for gap in gaps:
+            if members:
+                is_own = any(gap.client_id[:TEXT_MAX] == member.client_id for member in members)
+            else:
+                is_own = gap.offset == self.committed or self.indirect or self.is_standalone(now)
+            first = max(gap.offset, self.read_to, self.missed_to)
+            if is_own and self.committed <= gap.offset and first < gap.start <= committed:
+                new, self.missed_to = new + gap.start - first, gap.start
+        return self._add_missed(new, now)
+
     def count_missed(self, committed: int | None, log: LogEnds, now: float, *, had_members: bool) -> int:
-        """The offsets that were newly deleted unread. A running consumer may have read more than it has committed."""
-        if now >= self.missed_until:
-            self.missed = 0
-        was_read = had_members or self.assigned or self.is_standalone(now)
-        position = committed if was_read else self.committed
-        if position is None or (was_read and not self.is_behind(now)):
+        """The newly deleted offsets after the committed one. A working consumer may have fetched them already."""
+        if committed is None or committed >= log.start:
             return 0
-        if not was_read and self.was_read_by_command:
+        if had_members or self.assigned or self.is_standalone(now):
+            if committed != self.committed or not self.is_idle_behind(now):
+                return 0
+        elif self.was_read_by_command:
             return 0
-        new = max(0, log.start - max(position, self.read_to, self.missed_to))
+        new = max(0, log.start - max(committed, self.read_to, self.missed_to))
         self.missed_to = log.start
+        return self._add_missed(new, now)
+
+    def _add_missed(self, new: int, now: float) -> int:
         if new == 1 and self.end < 0:
             return 0  # it was deleted before the first sample, and may have been a marker
         if new:
-            self.missed, self.missed_until = self.missed + new, math.inf
+            self.missed, self.missed_until = new + (self.missed if now < self.missed_until else 0), math.inf
         return new
 
     def take_offsets(self, committed: int | None, log: LogEnds, now: float, elapsed: float) -> bool:
         """Take over the group's offset and the log's ends. Returns whether the offset has moved."""
         moved, self.committed = committed != self.committed, committed
+        self.moved_at = now if moved or self.end < 0 else self.moved_at
         arrived = max(0, log.end - self.end) if self.end >= 0 else 0
         self.arrivals = self.arrivals * math.exp(-elapsed / 60) + arrived
         self.end, self.lag, self.has_grown = log.end, log.bounds.lag(committed), self.has_grown or arrived > 0
@@ -168,7 +196,14 @@ class _Group:
     def is_active(self, now: float) -> bool:
         return self.changed or self.members > 0 or now - self.active_at < STUCK_S or bool(self.unreported)
 
-    def sample(self, group: GroupPositions, image: MetadataImage, logs: Mapping[Key, LogEnds], now: float) -> None:
+    def sample(
+        self,
+        group: GroupPositions,
+        image: MetadataImage,
+        logs: Mapping[Key, LogEnds],
+        gaps: Mapping[Key, list[FetchGap]],
+        now: float,
+    ) -> None:
         has_rested = not self.members and now - self.active_at > STUCK_S
         elapsed = 0.0 if self.sampled_at is None or has_rested else min(now - self.sampled_at, STUCK_S)
         offsets, owners = find_offsets(group, image), find_owners(group.assignees, image)
@@ -182,7 +217,9 @@ class _Group:
             if (log := logs.get(key)) is None:
                 partition.assigned_at = now if partition.assigned else partition.assigned_at
                 continue
-            if missed := partition.count_missed(offsets.get(key), log, now, had_members=self.members > 0):
+            missed = partition.count_skipped(offsets.get(key), gaps.get(key, ()), readers.get(key), now)
+            missed += partition.count_missed(offsets.get(key), log, now, had_members=self.members > 0)
+            if missed:
                 self.unreported[image.topics[key[0]].name] += missed
             has_backlog = partition.is_behind(now) and offsets.get(key, 0) < partition.end - log.trailing
             moved = partition.take_offsets(offsets.get(key), log, now, elapsed)
@@ -232,6 +269,7 @@ class GroupWatch:
         self._read = read
         self.groups: dict[str, _Group] = {}
         self._logs: Mapping[Key, LogEnds] = {}
+        self._gaps: dict[Key, list[FetchGap]] = {}
         self._trimmed: set[Key] = set()
 
     def add(self, name: str, before: GroupPositions | None = None) -> None:
@@ -282,8 +320,18 @@ class GroupWatch:
 
     def take_logs(self, logs: Mapping[Key, LogEnds]) -> None:
         """Begin a sample. The logs' figures must be older than the groups' offsets."""
-        before, self._logs = self._logs, logs
+        before, self._logs, self._gaps = self._logs, logs, {}
         self._trimmed = {key for key, log in logs.items() if key not in before or before[key].start != log.start}
+
+    def list_overtaken(self, now: float) -> list[str]:
+        """The ids of the topics whose gaps this sample needs."""
+        active = (entry for group in self.groups.values() if group.is_active(now) for entry in group.partitions.items())
+        return sorted({key[0] for key, known in active if key in self._logs and known.is_overtaken(self._logs[key])})
+
+    def take_gaps(self, gaps: Iterable[FetchGap]) -> None:
+        """Add the recent fetches of deleted offsets to this sample."""
+        for gap in sorted(gaps, key=lambda gap: gap.offset):
+            self._gaps.setdefault((gap.topic_id, gap.partition), []).append(gap)
 
     def sample(self, names: Iterable[str], image: MetadataImage, now: float) -> Steps[list[OffsetsMissed]]:
         """Compare these groups with the logs. Returns new losses."""
@@ -296,7 +344,7 @@ class GroupWatch:
             if group is None or group.share:
                 del self.groups[name]
                 continue
-            watched.sample(group, image, self._logs, now)
+            watched.sample(group, image, self._logs, self._gaps, now)
             if watched.unreported and now - watched.reported_at >= REPORT_S:
                 reports += (OffsetsMissed(group=name, topic=key, count=n) for key, n in watched.unreported.items())
                 watched.reported_at, watched.unreported = now, Counter()

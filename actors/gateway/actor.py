@@ -151,6 +151,9 @@ class GatewayShell(Shell):
 
     @handles(m.DescribeLogs)
     def _counters(self, lane: Lane, request: int, asked: m.DescribeLogs) -> m.LogsDescribed:
+        if asked.gaps:
+            gaps = self.gateway.partitions.gaps.list_recent(set(asked.topics or ()), self.loop.time())
+            return m.LogsDescribed(logs=[], gaps=gaps)
         if asked.producers_of:
             producers = self.gateway.partitions.outcomes.producers
             return m.LogsDescribed(logs=[], producers=producers.list_producers(asked.producers_of, self.loop.time()))

@@ -99,6 +99,10 @@ class DescribeLogs(Message, frozen=True, kw_only=True):
     own: bool = False
     warnings: bool = False
     producers_of: str = ""
+    # Asks instead for the recent fetches below the starts of the logs of ``topics``.
+    gaps: bool = False
+    # Nobody looks: no log is opened, and no cold read is waited for.
+    background: bool = False
     # Only the logs of the topics with these ids.
     topics: list[str] | None = None
     # Asks instead for the timestamps of the records at these topic ids, partitions and offsets.
@@ -109,6 +113,18 @@ class GatherLogs(Message, frozen=True, kw_only=True):
     """A group index to its Node: send the figures of these topics' logs from all nodes, as ``LogsDescribed``."""
 
     topics: list[str]
+    # As in ``DescribeLogs``.
+    gaps: bool = False
+
+
+class FetchGap(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A client has asked for ``offset``, but the log began at ``start``."""
+
+    topic_id: str
+    partition: int
+    client_id: str
+    offset: int
+    start: int
 
 
 class OffsetsMissed(Message, frozen=True, kw_only=True):
@@ -188,6 +204,7 @@ class LogsDescribed(Message, frozen=True, kw_only=True):
     producers: ProducerList | None = None
     disk_full: bool = False
     timestamps: list[tuple[tuple[str, int, int], int]] = []
+    gaps: list[FetchGap] = []
 
 
 class DescribeSyncs(Message, frozen=True, kw_only=True):

@@ -442,7 +442,9 @@ class NodeShell(Shell):
 
     @handles(m.GatherLogs)
     async def _on_gather_logs(self, lane: Lane, request: int, message: m.GatherLogs) -> m.Message:
-        return m.LogsDescribed(logs=list((await self.monitor.offsets.logs(message.topics)).values()))
+        if message.gaps:
+            return await self.monitor.offsets.gather_gaps(message.topics)
+        return m.LogsDescribed(logs=list((await self.monitor.offsets.logs(message.topics, background=True)).values()))
 
     @handles(m.DescribeSyncs)
     async def _describe_syncs(self, lane: Lane, request: int, message: m.DescribeSyncs) -> m.Message:

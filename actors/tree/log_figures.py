@@ -8,6 +8,7 @@ from collections.abc import Collection, Iterator
 from msgspec.structs import replace
 
 from logeion.log.reading.lookup import find_timestamp
+from logeion.log.reading.records_end import MayRead
 from logeion.wire.errors import StorageError
 
 from ..coordinator.index_actor import IndexShell
@@ -24,7 +25,9 @@ SEARCH_S = 0.01
 NAMED_MAX = 10
 
 
-def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescribed:
+def described(
+    residents: Collection[Resident], asked: DescribeLogs, may_read: MayRead = lambda *_: True
+) -> LogsDescribed:
     """The figures of the open logs. They are only read, so a paused actor has figures too."""
     if asked.warnings:
         return LogsDescribed(logs=[], warnings=_collect_warnings(residents))
@@ -37,7 +40,7 @@ def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescr
         topics = set(asked.topics)
         residents = [resident for resident, shell in _leaders(residents) if shell.spec.topic_id in topics]
     if not asked.own:
-        _search(residents)
+        _search(residents, may_read)
     logs, closed = [], []
     for resident in residents:
         shell = resident.shell
@@ -46,7 +49,8 @@ def described(residents: Collection[Resident], asked: DescribeLogs) -> LogsDescr
             continue
         spec = shell.spec
         if shell.serving is None:
-            closed.append(spec.actor)
+            if not asked.background:
+                closed.append(spec.actor)
             continue
         log = shell.serving.log
         end = log.high_watermark
@@ -116,14 +120,14 @@ def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
             yield spec.topic_id, spec.partition
 
 
-def _search(residents: Collection[Resident]) -> None:
+def _search(residents: Collection[Resident], may_read: MayRead) -> None:
     shells = (shell for resident, shell in _leaders(residents) if not resident.loop.suspended)
     leaders = [shell.serving for shell in shells if shell.serving]
     ends = [leader.records_end for leader in leaders]
-    ends += (leader.records_end.below_open for leader in leaders if leader.log.producers.first_open is not None)
+    ends += (leader.records_end.below_open for leader in leaders if leader.log.producers.first_open() is not None)
     due = sorted((end for end in ends if not end.is_exact), key=lambda shell: shell.searched_at)
     began = time.monotonic()
     for searched in due:
-        searched.search(began)
+        searched.search(began, may_read)
         if time.monotonic() > began + SEARCH_S:
             return

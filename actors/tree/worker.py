@@ -36,6 +36,7 @@ from ..storage.shared_syncs import SharedSyncs
 from ..storage.shell import Shared
 from . import log_figures
 from .load_meter import LoadMeter
+from .search_reads import SearchReads
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -58,6 +59,7 @@ class WorkerShell(Shell):
 
     def __init__(self, spec: ActorSpec, system: System, tell_supervisor: TellSupervisor) -> None:
         super().__init__(spec, system, tell_supervisor)
+        self._search_reads = SearchReads(self.system)
         self.residents: dict[str, Resident] = {}
         self._restarts: dict[str, int] = {}
         # The highest incarnation that was ever to start here.
@@ -95,6 +97,8 @@ class WorkerShell(Shell):
 
     @handles(m.DescribeLogs)
     def _describe_logs(self, lane: Lane, request: int, message: m.DescribeLogs) -> m.Message:
+        if message.background:
+            return log_figures.described(self.residents.values(), message, self._search_reads.may_read)
         return log_figures.described(self.residents.values(), message)
 
     @handles(m.DescribeSyncs)

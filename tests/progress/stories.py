@@ -7,6 +7,7 @@ from collections.abc import Callable
 
 from logeion.actors import messages as m
 from logeion.actors.coordinator.watch import GroupWatch
+from logeion.actors.gateway.records.fetch_gaps import FetchGaps
 from logeion.actors.node.monitor.offset_samples import offset_metrics, progress_metrics
 from logeion.actors.node.monitor.verdicts import Offsets, judge_group
 from logeion.console.attention import examine_group
@@ -30,6 +31,9 @@ class Story:
         self.series: dict[str, dict[int, str]] = defaultdict(dict)
         self.kinds: set[str] = set()
         self.missed: list[int] = []
+        self.gaps = FetchGaps()
+        # The consumer has the records below this offset in its memory.
+        self.fetched = 0
         self.move_coordinator()
 
     def move_coordinator(self) -> None:
@@ -61,11 +65,15 @@ class Story:
             for number in (0, 1):
                 self.ends[number] += write[number]
                 if read[number]:
-                    position = max(self.committed.get(number, 0), self.start)
+                    position = self.committed.get(number, 0)
+                    if position >= self.fetched:
+                        self.gaps.note((ORDERS, number), "app", position, self.start, self.now)
+                        position = max(position, self.start)
                     self.committed[number] = min(position + read[number], self.ends[number])
                     self.watch.note_change("g")
             logs = {(ORDERS, number): self._describe_log(number) for number in (0, 1)}
             self.watch.take_logs(logs)
+            self.watch.take_gaps(self.gaps.list_recent(set(self.watch.list_overtaken(self.now)), self.now))
             reports = finish(self.watch.sample(list(self.watch.groups), self.image, self.now))
             self.missed += [report.count for report in reports]
             self.watch.drop_empty_groups(self.now)
@@ -237,7 +245,7 @@ def a_consumer_without_membership(story):
 def a_processor_commits_an_unassigned_input_and_trims_it_at_once(story):
     story.join(partitions=(0,))
     story.run(100, write=(0, 0))
-    story.start = 10
+    story.start = story.fetched = 10
     story.run(STEP_S, read=(10, 10))
     story.run(STEP_S)
     assert {row.progress for row in story.verdicts} == {"working"}
@@ -312,6 +320,55 @@ def a_trim_just_before_the_consumer_returns(story):
     story.start = 450
     story.serve(10 * MINUTE)
     assert story.missed == [900] and story.findings[0].title == "Group g has missed 900 offsets"
+
+
+@expects()
+def a_reset_to_the_end_and_a_trim_between_two_samples(story):
+    story.run(10 * MINUTE)
+    story.committed, story.start = {0: 600, 1: 600}, 600
+    story.watch.note_change("g")
+    story.gaps.note((ORDERS, 0), "another", 300, 600, story.now)
+    story.run(10 * MINUTE)
+
+
+@expects()
+def a_short_job_and_a_trim_between_two_samples(story):
+    story.run(10 * MINUTE)
+    story.join()
+    story.committed, story.start = {0: 600, 1: 600}, 600
+    story.leave()
+    story.run(10 * MINUTE)
+
+
+@expects("deleted_unread", "GroupMissedRecords")
+def retention_overtakes_a_slow_consumer_between_two_samples(story):
+    story.join()
+    story.run(10 * MINUTE, read=(1, 1))
+    story.start = 400
+    story.run(10 * MINUTE, read=(1, 1))
+    assert story.missed == [2 * (400 - 60)]
+
+
+@expects()
+def retention_deletes_what_a_slow_consumer_has_fetched(story):
+    story.join()
+    story.run(10 * MINUTE, read=(1, 1))
+    story.start = story.fetched = 100
+    story.run(6 * MINUTE, read=(1, 1))
+    story.gaps.note((ORDERS, 0), "another", 99, 100, story.now)
+    story.run(4 * MINUTE, read=(1, 1))
+    assert not story.missed
+
+
+@expects("stuck deleted_unread", "GroupMissedRecords")
+def retention_overtakes_a_consumer_that_hangs(story):
+    story.serve(MINUTE)
+    story.run(MINUTE)
+    story.start = 100
+    story.run(MINUTE)
+    assert story.missed == [80]
+    story.run(10 * MINUTE, read=(99, 99))
+    assert story.missed == [80]
 
 
 @expects("hot_partition")

@@ -465,6 +465,10 @@ class _Reading:
     def _refuse_or_postpone(self, action: Action, link: Link, offset: int) -> None:
         """Raise the partition's ``KafkaError``, or note whom to ask before the next attempt."""
         if action is Action.OUT_OF_RANGE:
+            call, state = self.call, link.source.state
+            if state is not None:
+                client_id = call.exchange.header.client_id or ""
+                call.partitions.gaps.note(link.key, client_id, offset, state.log_start, call.cluster.loop.time())
             raise errors.OffsetOutOfRangeError(f"offset {offset} is not in the log")
         if action is Action.ASK_LEADER:
             self.leaders_to_ask.append(link)

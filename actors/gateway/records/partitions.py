@@ -20,6 +20,7 @@ from ...storage.cold import ColdReads
 from ..core.requests import most_named
 from ..port.turn_end import TurnEnd
 from ..transactions.routing import Transactions
+from .fetch_gaps import FetchGaps
 from .fetch_sessions import Sessions
 from .follower_reads import FollowerReads
 from .links import Link
@@ -70,6 +71,7 @@ class Partitions:
         self.timers: Timers = Timers(cluster, self.parked_fetches)
         # By topic id.
         self.traffic: dict[str, Counters] = defaultdict(Counters)
+        self.gaps: FetchGaps = FetchGaps()
         self.cold: ColdReads = ColdReads(system)
         self.loaded: LoadedFetches = LoadedFetches(cluster, self.cold)
         self.outcomes: Outcomes = Outcomes(cluster)

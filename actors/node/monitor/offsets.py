@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from msgspec.structs import replace
@@ -32,6 +32,8 @@ from .verdicts import Offsets
 POSITIONS_S, LOGS_S = 4.0, 2.0
 # The logs that one question may have opened.
 OPENED_MAX = 200
+# The gaps in one message.
+GAPS_MAX = 10_000
 
 
 class OffsetsGathering(Component):
@@ -116,10 +118,14 @@ class OffsetsGathering(Component):
                     after = page.groups[-1].group
         return False
 
-    async def logs(self, topics: list[str] | None = None) -> dict[Key, m.LogEnds]:
+    async def logs(self, topics: list[str] | None = None, *, background: bool = False) -> dict[Key, m.LogEnds]:
         """The logs of all leaders that answer; with ``topics`` at least those of the topics with these ids."""
-        answers = {} if topics == [] else await self.nodes(m.DescribeLogs(topics=topics), LOGS_S)
+        answers = {} if topics == [] else await self.nodes(m.DescribeLogs(topics=topics, background=background), LOGS_S)
         return {(log.topic_id, log.partition): log for answer in answers.values() if answer for log in answer.logs}
+
+    async def gather_gaps(self, topics: list[str]) -> m.LogsDescribed:
+        """The recent fetches of deleted offsets in the topics with these ids, from all nodes that answer."""
+        return _merge_gaps((await self.nodes(m.DescribeLogs(topics=topics, gaps=True), LOGS_S)).values())
 
     async def nodes(self, question: m.DescribeLogs, timeout_s: float) -> dict[int, m.LogsDescribed | None]:
         """The answers of this node and of all nodes that are not fenced; None for a silent node."""
@@ -153,6 +159,8 @@ class OffsetsGathering(Component):
         return None
 
     async def _here(self, question: m.DescribeLogs) -> m.LogsDescribed:
+        if question.gaps:
+            return _merge_gaps((await self.processes("gateway", question)).values())
         if question.producers_of:
             return m.LogsDescribed(logs=[], producers=await self._gather_producers(question))
         if question.clients:
@@ -213,3 +221,7 @@ class OffsetsGathering(Component):
     async def _answer(self, lane: Lane, request: int, question: m.DescribeLogs) -> m.Message:
         """The Node of another host asks."""
         return await self._here(question)
+
+
+def _merge_gaps(answers: Iterable[m.LogsDescribed | None]) -> m.LogsDescribed:
+    return m.LogsDescribed(logs=[], gaps=[gap for answer in answers if answer for gap in answer.gaps][:GAPS_MAX])

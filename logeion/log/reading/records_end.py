@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from itertools import islice, takewhile
 
 from logeion.wire.errors import StorageError
 
+from ..disk.segment import Segment
+from ..formats.index import OFFSET_ENTRY
+from ..formats.names import INDEX, LOG
 from ..log import Log
 
 # The special timestamp by which a Gateway asks a leader for this offset.
 RECORDS_END = -101
 # One call of ``search`` ends after about this many batch headers.
 HEADERS = 1_000
+# What one step reads lies within these bytes, with the default limit of a batch's size.
+STEP_BYTES = 1_310_720
+
+# Whether a segment's file with this suffix may be read now, at this position and for this size.
+MayRead = Callable[[Segment, str, int, int], bool]
 
 
 class RecordsEnd:
@@ -51,7 +60,7 @@ class RecordsEnd:
         """Whether no further search would lower ``offset``."""
         return self._found and self._from == self._top
 
-    def search(self, now: float) -> int:
+    def search(self, now: float, may_read: MayRead = lambda *_: True) -> int:
         """Read a bounded part of the log; returns ``offset``. The next call goes on from there."""
         left, self.searched_at = HEADERS, now
         if self._from != self._top:
@@ -60,20 +69,24 @@ class RecordsEnd:
         try:
             while left > 0 and not self._found:
                 # Opening the files for a step costs as much as some headers do.
-                left -= self._step_back() + 10
+                left -= self._step_back(may_read) + 10
         except StorageError:
             self._found = True  # readers and the scrubber report damage
         return self._offset
 
-    def _step_back(self) -> int:
-        """Go back to the index entry before ``_offset``. Returns the number of headers that were read."""
+    def _step_back(self, may_read: MayRead) -> int:
+        """Go back to the index entry before ``_offset``. Returns the number of headers read; ``HEADERS`` to pause."""
         log, end = self._log, self._offset
         number = log.segments.bisect_left(end) - 1
         if end <= log.start_offset or number < 0:
             self._found = True
             return 0
         segment = log.segments.peekitem(number)[1]
+        if not may_read(segment, INDEX, 0, segment.index_count * OFFSET_ENTRY.size):
+            return HEADERS
         start = segment.floor_position(end - 1)
+        if not may_read(segment, LOG, start, min(STEP_BYTES, segment.size - start)):
+            return HEADERS
         batches = list(islice(takewhile(lambda item: item[1].base_offset < end, segment.walk(start)), HEADERS))
         if len(batches) == HEADERS or (start and not batches):
             self._found = True  # the index is too sparse, or wrong
