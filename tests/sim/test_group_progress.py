@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import pytest
+
+from logeion.actors.coordinator.watch import STUCK_S
 from logeion.actors.storage.tail import STATE_S
+from logeion.console.progress import STUCK_MS, Bounds, judge
 from tests.sim.test_groups_on_cluster import Scene
 from tests.sim.world.coordinators import CoordinatorProcess
+
+pytestmark = pytest.mark.second_tier
 
 
 def wait_for_sample(scene: Scene) -> CoordinatorProcess:
@@ -35,3 +41,22 @@ def test_an_index_skips_its_samples_while_its_partition_is_silent() -> None:
     scene.stage.pause(STATE_S + 4)
     assert index.alive and group.sampled_at == sampled_at
     assert wait_for_sample(scene) is index
+
+
+def test_a_lagging_group_is_still_working_after_its_coordinator_has_moved(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr("tests.sim.world.nodes._Node._on_lane")  # Nodes dial each other for logs, not for repairs
+    scene = Scene()
+    stage, first = scene.stage, wait_for_sample(scene)
+    key = (scene.site.topic_id, 0)
+    stage.append(stage.leader_of(stage.judge.truths[key]), acks=-1, batch=stage.batch(-1, -1, 2_000))
+    stage.down(first.host)
+    scene.commits(3)
+    until = stage.engine.time + STUCK_S + 5
+    while stage.engine.time < until:
+        second = wait_for_sample(scene)
+        group = second.shell.index.watch.groups["group-0"]
+        known = group.partitions[key]
+        history = known.make_history(group.sampled_at)
+        assert not history.missed and not history.has_failed and history.assigned_ms < STUCK_MS
+    assert second.host != first.host and history.behind
+    assert judge("", 0, known.committed, Bounds(0, known.end, 0), known.member, history).progress == "working"

@@ -80,11 +80,9 @@ class _Worker(WorkerShell):
 
     def _describe_logs(self, lane: Any, request: int, message: m.DescribeLogs) -> m.Message:
         """Only the ends. The real search for markers has a budget of real time, so a seed would not repeat."""
-        shells = (process.shell for process in self.process.inside if process.alive)
+        shells = (process.shell for process in self.process.inside if process.alive and process.serves)
         logs = [
-            (shell.spec, shell.serving.log)
-            for shell in shells
-            if isinstance(shell, PartitionShell) and shell.serves and shell.serving
+            (shell.spec, shell.serving.log) for shell in shells if isinstance(shell, PartitionShell) and shell.serving
         ]
         ends = [m.LogEnds(spec.topic_id, spec.partition, log.start_offset, log.high_watermark) for spec, log in logs]
         return m.LogsDescribed(logs=ends)
