@@ -12,6 +12,7 @@ import os
 import re
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -201,9 +202,27 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
         node.produce(topic, b"first")
         client.admin.commit_group_offsets("readers", {logeion.TopicPartition(topic, 0): 0})
         client.queue(topic, group="workers", safe=False).poll(60).accept().result(60)
-        with client.producer(transactional_id="open") as producer, producer.transaction():
+        # Some metrics exist only while a group has a problem.
+        node.produce(trimmed := node.topic(), b"first")
+        node.produce(trimmed, b"second")
+        client.admin.commit_group_offsets("overtaken", {logeion.TopicPartition(trimmed, 0): 0})
+        client.admin.delete_records(trimmed, 0, 2)
+        client.admin.commit_group_offsets("blocked", {logeion.TopicPartition(topic, 0): 1})
+        read = partial(client.consume, topic, enable_auto_commit=False, isolation_level="read_committed")
+        with (
+            client.producer(transactional_id="open", transaction_timeout_ms=240_000) as producer,
+            producer.transaction(),
+            read(group="blocked") as blocked,
+        ):
             producer.send(topic, b"second").result(60)
-            until(scraped, 40, lambda: stated - served, pause_s=0.2)
+
+            def read_without_commit() -> bool:
+                assert not blocked.poll(0.1)
+                with read(group="readers") as consumer:
+                    assert consumer.poll(60)
+                return scraped()
+
+            until(read_without_commit, 60, lambda: stated - served, pause_s=0.2)
     assert served == stated
 
 
