@@ -43,7 +43,8 @@ match os.environ["LOGEION_INSTANCE"][-1]:
         os.system('echo alive 0.1 > "$LOGEION_PROGRESS"')
     case "4":
         settings = {"auto_offset_reset": "earliest", "max_poll_interval_ms": 1000}
-        logeion.Consumer("mortal", group_id="mortal", **settings).poll(None)
+        consumer = logeion.Consumer("mortal", group_id="mortal", **settings)
+        consumer.poll(None)
 time.sleep(3600)
 """
 # The handler hangs at its first call.
