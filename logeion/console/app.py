@@ -11,8 +11,6 @@ from functools import partial
 import msgspec
 from starlette import routing
 from starlette.applications import Starlette
-from starlette.middleware import Middleware
-from starlette.middleware.gzip import GZipMiddleware
 from starlette.requests import ClientDisconnect, Request
 from starlette.responses import Response, StreamingResponse
 from starlette.types import Send
@@ -179,8 +177,7 @@ def _guarded(route: Route, guard: Guard, caller_of: Callable[[Request], Caller])
         except HttpError as error:
             return _response({"error": str(error), "hint": error.hint}, error.status)
 
-    middleware = [Middleware(GZipMiddleware, compresslevel=1)] if route.gzip else []
-    return routing.Route(route.path, endpoint, methods=[route.method], middleware=middleware)
+    return routing.Route(route.path, endpoint, methods=[route.method])
 
 
 async def _body(request: Request, most: int) -> bytes:

@@ -18,7 +18,7 @@ def _route(name: str, content: bytes) -> Route:
     async def answer(call: Call) -> Reply:
         return reply
 
-    return Route("/" if name == "index.html" else f"/static/{name}", Need.NOTHING, answer, gzip=True)
+    return Route("/" if name == "index.html" else f"/static/{name}", Need.NOTHING, answer)
 
 
 # Read at the import, which Node leaves to a thread.

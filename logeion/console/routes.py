@@ -73,8 +73,6 @@ class Route(msgspec.Struct, frozen=True):
     for_users: bool = False
     post: bool = False
     body_max: int = BODY_MAX
-    gzip: bool = False
-    """Only for public answers: the size of a compressed answer tells something about its content."""
 
     @property
     def method(self) -> str:

@@ -17,7 +17,6 @@ from prometheus_client.parser import text_string_to_metric_families
 
 import logeion
 from logeion.cli.generate import grafana, prometheus
-from logeion.console import files
 from logeion.testing.clusters import Cluster
 from tests.console import dashboards
 from tests.console.pages import MARKUP, click, fill, row, slow_move, submit, watched
@@ -61,9 +60,8 @@ def page(browser: Browser, nodes: Cluster) -> Iterator[Page]:
         nodes.heal()
 
 
-def test_a_browser_downloads_under_150_kb_for_all_files(nodes: Cluster) -> None:
-    with httpx.Client(base_url=address(nodes), trust_env=False, timeout=60) as http:
-        assert sum(http.get(route.path).raise_for_status().num_bytes_downloaded for route in files.ROUTES) < 150_000
+def test_the_files_are_under_160_kb() -> None:
+    assert sum(file.stat().st_size for file in (ROOT / "logeion/console/static").iterdir()) < 160_000
 
 
 def test_the_first_page_waits_for_no_form_and_no_other_page_and_the_rest_follows(page: Page) -> None:
