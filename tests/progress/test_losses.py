@@ -26,7 +26,9 @@ def test_an_overtaken_consumer_has_missed_offsets_and_a_group_that_was_reset_has
             consumer.subscribe(["mails"])
             until(lambda: (record := consumer.poll(1)) and record.offset() == 9, 60, "five records")
             consumer.pause(consumer.assignment())  # drops what it has fetched beyond them
-            until(lambda: whole(http, "/api/progress").json()["rows"], 60, "a sample")
+            # Until a sample has seen the member, a loss counts from the committed offset.
+            sampled = 'logeion_consumergroup_standstill_seconds{consumergroup="slow"'
+            until(lambda: sampled in http.get("/metrics/cluster").text, 60, "a sample with the member")
             users.admin.commit_group_offsets("reset", {mails: 50})
             users.admin.delete_records("mails", 0, 40)
             consumer.resume(consumer.assignment())
