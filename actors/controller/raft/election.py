@@ -160,10 +160,13 @@ def _may_go_on(voter: Voter, role: PreCandidate, now: float) -> bool:
 def _counted(voter: Voter, role: PreCandidate | Candidate, message: VoteAnswered) -> bool:
     """Count this vote. Returns whether it wins the election."""
     log = voter.log
-    if message.blank and log.end and len(log.voters) == 2 and not _voters_ever(log).issuperset(message.voters):
-        # The blank voter knows a voter that our log of two voters never had. Those two may have changed the set of
-        # voters and committed entries since, without us, on the disk that is now lost. With more voters in our log, any
-        # other voter that grants would know the missing voter, too.
+    half_are_blank = 2 <= len(log.voters) <= 2 * len({message.voter, *role.blank} - {voter.me})
+    if message.blank and log.end and not _voters_ever(log).issuperset(message.voters):
+        role.lacks_voter = True
+    if message.blank and half_are_blank and role.lacks_voter:
+        # A blank voter knows a voter that our log never had. Half of our voters are enough to remove us, and to
+        # commit entries without us on the disks that are now lost. With fewer blank voters, another one has a newer log
+        # than ours, and refuses.
         return False
     role.granted.add(message.voter)
     if message.blank:

@@ -47,6 +47,8 @@ class PreCandidate(msgspec.Struct):
     blank: set[VoterId]
     """The blank voters among ``granted`` (see ``Voter``)."""
     retry_at: float
+    # Whether a blank voter has named a voter that our log never had.
+    lacks_voter: bool = False
 
 
 class Candidate(msgspec.Struct):
@@ -60,6 +62,8 @@ class Candidate(msgspec.Struct):
     blank: set[VoterId]
     """The blank voters among ``granted`` (see ``Voter``)."""
     retry_at: float
+    # Whether a blank voter has named a voter that our log never had.
+    lacks_voter: bool = False
 
 
 class Progress(msgspec.Struct):

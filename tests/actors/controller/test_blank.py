@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from logeion.actors.controller.raft import leader
 from logeion.actors.controller.raft.effects import AppendLog, SaveVote
 from logeion.actors.controller.raft.machine import Raft
@@ -296,3 +298,14 @@ def test_an_empty_voter_that_knows_of_the_cluster_tells_an_empty_candidate_and_v
     assert rafts[1].awaits_log and rafts[1].term == 0
     [send] = rafts[2].step(AskVote(term=5, voter=3, end=9, last_term=4), 0.0).after
     assert isinstance(send.message, VoteAnswered) and send.message.granted
+
+
+@pytest.mark.parametrize("informed", [(), (1,), (3,), (1, 3)])
+def test_two_empty_voters_do_not_elect_a_voter_that_has_missed_its_replacement(informed) -> None:
+    rafts = {voter: empty(voter, 0.0) for voter in (1, 3)}
+    for voter in informed:
+        rafts[voter] = Raft(voter, Stored(0, None, Snapshot(0, 0, (1, 3, 4)), (), blank=True), SETTINGS, voter, 0.0)
+    rafts[2] = Raft(2, Stored(1, None, Snapshot(5, 1, VOTERS)), SETTINGS, 2, 0.0)
+    for step in range(200):
+        deliver(rafts, 2, Elapsed(), step / 100)
+    assert isinstance(rafts[2].role, Leader) == (not informed)
