@@ -32,6 +32,9 @@ if os.environ.get("LOGEION_PORTABLE") == "1":
 # No test may reach the cluster that its user has chosen, also by `logeion profile use`.
 os.environ["LOGEION_PROFILE"] = ""
 
+# A forked child must not collect the garbage of earlier tests. The destructors of librdkafka and DuckDB crash there.
+os.register_at_fork(after_in_child=gc.freeze)
+
 # The same examples each time. `pytest --hypothesis-profile explore` looks for others.
 # How long an example takes says more of the machine than of the code, so that is not judged.
 UNTIMED = settings(deadline=None, suppress_health_check=[HealthCheck.too_slow])

@@ -18,7 +18,7 @@ import contextlib
 import gc
 import hashlib
 import logging
-import multiprocessing
+import multiprocessing.pool
 import os
 import random
 import re
@@ -509,12 +509,17 @@ def run_chunk(bounds: tuple[int, int, int], worlds: type[ClusterWorld] = Cluster
     return report
 
 
+def spawn_pool(size: int) -> multiprocessing.pool.Pool:
+    """Start new interpreters. A fork of pytest would inherit the locks and the native clients of earlier tests."""
+    return multiprocessing.get_context("spawn").Pool(size, initializer=logging.disable)
+
+
 def run_until_reached(worlds: type[ClusterWorld], least: int, events: set[str]) -> Report:
     """Run ``least`` seeds in another process, and more until all these events and faults have come, or a seed fails.
 
     As for ``worlds_with``, no fixed range of seeds is sure to have a rare event.
     """
-    with multiprocessing.get_context("fork").Pool(1) as pool:
+    with spawn_pool(1) as pool:
         total = pool.apply(run_chunk, ((0, least, 1), worlds))
         while events - {*total.gateways, *total.faults} and not total.failed and total.seeds < SEARCHED_MAX:
             add(total, pool.apply(run_chunk, ((total.seeds, total.seeds + 5, 1), worlds)))

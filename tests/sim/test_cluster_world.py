@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import multiprocessing
 from unittest import mock
 
 import pytest
@@ -16,6 +15,7 @@ from tests.sim.cluster_world import (
     drawn,
     run_chunk,
     run_seed,
+    spawn_pool,
     trace_of,
     worlds_with,
 )
@@ -42,7 +42,7 @@ FAULTS = 73
 def test_no_seed_breaks_an_invariant(seeds: int, of_voters: int, further: int) -> None:
     total = Report(0, 0)
     usual = [*chunks(0, seeds), *chunks(seeds + 3, of_voters, MOVING)]
-    with multiprocessing.get_context("fork").Pool(2) as pool:
+    with spawn_pool(2) as pool:
         for done, part in enumerate(pool.imap(run_chunk, usual + chunks(seeds, further)), 1):
             assert part.failed == []
             total.acks += part.acks
