@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from logeion.actors.storage import syncer
+from logeion.actors.storage import sync_machine
 from logeion.log.disk import journal
 from logeion.log.log import Log
 from tests.harness.disk import Crash
@@ -152,7 +152,7 @@ RUNS = {
 
 @pytest.fixture(autouse=True)
 def small_journals(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(syncer, "JOIN_AFTER", 0)
+    monkeypatch.setattr(sync_machine, "JOIN_AFTER", 0)
     monkeypatch.setattr(journal, "STEP_BYTES", 512)
     monkeypatch.setattr(journal, "FULL_BYTES", 1536)
 

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from logeion.actors.storage.journal_syncs import ENOUGH_LOGS, MAX_AGE_S, PAUSE_S, RENEWALS_BY
+from logeion.actors.storage.sync_machine import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.actors.storage.sync_pace import LATE_S
-from logeion.actors.storage.syncer import JOIN_AFTER, JOIN_PAUSE_S
 from logeion.log.checks.dump import dump
 from logeion.log.checks.verify import verify
 from logeion.log.config import LogConfig

@@ -10,7 +10,7 @@ import pytest
 from logeion.actors.storage import journal_syncs
 from logeion.actors.storage.journal_syncs import GROUPS, MAX_AGE_S, RENEWALS_BY
 from logeion.actors.storage.shared_syncs import WRITTEN_ALONG
-from logeion.actors.storage.syncer import JOIN_PAUSE_S, MANY_LOGS
+from logeion.actors.storage.sync_machine import JOIN_PAUSE_S, MANY_LOGS
 from logeion.log.disk import journal
 from logeion.log.disk.journal import ENTRY_BYTES
 from logeion.log.formats import checkpoints, names

@@ -6,7 +6,7 @@ import random
 
 from msgspec.structs import replace
 
-from logeion.actors.storage import journal_syncs, syncer
+from logeion.actors.storage import journal_syncs, sync_machine
 from logeion.log.formats import producer_snapshot
 from logeion.log.restart import durability, snapshots
 from tests.sim.world.world import Settings
@@ -57,5 +57,5 @@ def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
     if settings.journal_s:
         found += [(journal_syncs, "MAX_AGE_S", settings.journal_s), (journal_syncs, "GROUP_MAX", 1)]
     if settings.busy_workers:
-        found += [(syncer, "JOIN_AFTER", 0), (journal_syncs.JournalSyncs, "_plan", _plan_late_turn)]
+        found += [(sync_machine, "JOIN_AFTER", 0), (journal_syncs.JournalSyncs, "_plan", _plan_late_turn)]
     return found
