@@ -84,7 +84,8 @@ class Acquire(Message, frozen=True, kw_only=True):
 class FileSpan(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """Whole batches in the file of a segment. ``identity`` tells that file from a compacted one of the same name.
 
-    Remote batches are in the file ``chunk`` of the cache instead.
+    Remote batches are in the file ``chunk`` of the cache instead. A span of a single batch may tell its number of
+    ``offsets``. If it is ``sparse``, few of them are acquired, and the Gateway tries to send only those.
     """
 
     segment: int
@@ -93,6 +94,8 @@ class FileSpan(msgspec.Struct, frozen=True, array_like=True, gc=False):
     size: int
     first_offset: int
     chunk: str = ""
+    offsets: int = 0
+    sparse: bool = False
 
 
 class Acquired(Message, frozen=True, kw_only=True):

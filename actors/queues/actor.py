@@ -25,7 +25,7 @@ from ..runtime.specs import GroupSpec
 from ..runtime.system import System
 from ..storage.remote_view import RemoteReadError
 from ..storage.tail import WATCH_S
-from .batches import Batches, joined
+from .batches import Batches, joined, mark_sparse
 from .dead_letters import DeadLetters
 from .ledger import cut
 from .machine import QueueMachine
@@ -298,7 +298,8 @@ class QueueShell(CompanionShell):
         more = self._has_records(machine)
         if not more:
             self._hungry[wish.lane] = None
-        wish.lane.reply(wish.request, m.Acquired(ranges=ranges, spans=joined(spans, wish.message.max_bytes), more=more))
+        spans = joined(mark_sparse(spans, ranges), wish.message.max_bytes)
+        wish.lane.reply(wish.request, m.Acquired(ranges=ranges, spans=spans, more=more))
         return True
 
     # The end of a turn of the loop

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
-from bisect import bisect_left
+from bisect import bisect_left, bisect_right
 from collections import defaultdict, deque
 from collections.abc import Callable
 from itertools import islice
-from operator import attrgetter
+from operator import attrgetter, itemgetter
 from pathlib import Path
+
+from msgspec.structs import replace
 
 from logeion.log.disk.store import failed
 from logeion.log.disk.walk import Walk
@@ -36,6 +38,9 @@ PAGE_BYTES, RETRY_PAGE_BYTES, PAGE_BATCHES = 512 * 1024, 16 * 1024, 500
 PAGES_MAX, READS_MAX = 4, 4
 # Two spans are sent as one if at most so many bytes lie between them.
 BETWEEN_MAX = 16 * 1024
+# Cutting does not pay for a batch up to the first size, nor for a response with up to the second size for each job.
+# So 500 jobs from two batches of 1 MiB leave by ``sendfile``.
+UNCUT_BATCH_MAX, UNCUT_JOB_MAX = 16 * 1024, 4200
 
 _LAST = attrgetter("last")
 
@@ -215,7 +220,7 @@ class Batches(Component):
                     abort.first_offset <= first <= abort.last_offset for abort in aborted[header.producer_id]
                 )
             size = LENGTH_OVERHEAD + header.length
-            span = None if void else FileSpan(segment, identity, position, size, first, chunk)
+            span = None if void else FileSpan(segment, identity, position, size, first, chunk, offset - first)
             page.append(Batch(first, last, span, is_marker))
             if offset == end:
                 break
@@ -253,20 +258,40 @@ class Batches(Component):
         return None
 
 
+def mark_sparse(spans: list[FileSpan], ranges: list[tuple[int, int, int]]) -> list[FileSpan]:
+    """These spans of single batches. Those that are worth cutting to the acquired ranges become ``sparse``."""
+    large_bytes = sum([span.size for span in spans if span.size > UNCUT_BATCH_MAX])
+    if not large_bytes or large_bytes <= UNCUT_JOB_MAX * sum([last - first + 1 for first, last, _ in ranges]):
+        return spans
+    return [replace(span, sparse=True) if _is_sparse(span, ranges) else span for span in spans]
+
+
+def _is_sparse(span: FileSpan, ranges: list[tuple[int, int, int]]) -> bool:
+    low, high = span.first_offset, span.first_offset + span.offsets - 1
+    within = ranges[bisect_left(ranges, low, key=itemgetter(1)) : bisect_right(ranges, high, key=itemgetter(0))]
+    acquired = sum([min(last, high) - max(first, low) + 1 for first, last, _ in within])
+    return span.size > UNCUT_BATCH_MAX and 2 * acquired <= span.offsets
+
+
 def joined(spans: list[FileSpan], max_bytes: int) -> list[FileSpan]:
-    """These spans, with neighbours in one file joined. Batches between them are sent too, while there is room."""
+    """These spans, with neighbours in one file joined. Batches between them are sent too, while there is room.
+
+    Sparse spans stay apart.
+    """
     spare = max_bytes - sum(span.size for span in spans)
     result: list[FileSpan] = []
     head, end = None, 0
     for span in spans:
         between = span.position - end
         same_file = head is not None and (head.segment, head.identity) == (span.segment, span.identity)
-        if same_file and (between == 0 or 0 < between <= min(spare, BETWEEN_MAX)):
+        if same_file and not span.sparse and (between == 0 or 0 < between <= min(spare, BETWEEN_MAX)):
             spare -= between
         else:
             if head is not None:
                 result.append(_up_to(head, end))
-            head = span
+            if span.sparse:
+                result.append(span)
+            head = None if span.sparse else span
         end = span.position + span.size
     return result if head is None else [*result, _up_to(head, end)]
 

@@ -48,6 +48,11 @@ class MemoryBudget:
         return min(self._of_gateway(64), 16 * MIB)
 
     @property
+    def cut_batches(self) -> int:
+        """The bytes that one Gateway keeps of the batches from which it cuts jobs."""
+        return min(self._of_gateway(64), 32 * MIB)
+
+    @property
     def groups(self) -> int:
         """How many groups may be in use. A small group takes about 35 KiB, so they fill a seventh of the budget."""
         return max(1_000, min(4 * self.total // MIB, 10_000))

@@ -38,8 +38,8 @@ class Queue(Generic[K, V]):
     A job that is released at ``close``, or because its worker has died, has used an attempt. With Logeion's broker, a
     job that was only fetched ahead is released at ``stop`` or ``close``, and keeps its attempts.
 
-    A larger ``max_jobs`` also fetches many short jobs in one request. A broker sends a job's whole batch, so with
-    ``max_jobs=1`` a small ``batch_size`` of the producer saves traffic.
+    A larger ``max_jobs`` also fetches many short jobs in one request. Apache Kafka sends a job's whole batch, and so
+    does Logeion with gzip. With ``max_jobs=1``, a small ``batch_size`` of the producer then saves traffic.
     """
 
     def __init__(

@@ -62,7 +62,7 @@ class Lock:
 
 
 class LockReader:
-    """Makes locks of acquired ranges. A broker sends the whole batch for each record, so the last batch is kept."""
+    """Makes locks of acquired ranges. A broker may send a whole batch for each record, so the last one is kept."""
 
     def __init__(self) -> None:
         self._kept: dict[Source, tuple[BatchHeader, list[Record]]] = {}

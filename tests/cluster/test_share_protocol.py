@@ -221,6 +221,15 @@ def test_the_limits_hold_for_all_partitions_together_and_the_partitions_take_tur
     assert acquired(worker.get(most=1, **EXACT)) == {1 - number: [(2, 2, 1)]}, "what did not fit cost no attempt"
 
 
+def test_a_job_travels_without_its_whole_batch(wire: WireClient, member: Members) -> None:
+    worker = member(new_queue(wire, [5_000]))
+    assert worker.take(most=1_000, **EXACT) == [(0, 999, 1)]
+    answer = worker.get((7, 7, RELEASE), most=2, **EXACT)
+    assert acquired(answer) == {0: [(7, 7, 2), (1_000, 1_000, 1)]}
+    sent = answer.responses[0].partitions[0].records
+    assert len(sent) < 5_000 and {7, 1_000} < {record.offset for record in read_records(sent, max_bytes=1 << 24)}
+
+
 @pytest.mark.second_tier
 def test_the_first_fetch_of_a_new_group_fixes_its_start_in_all_partitions(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [1], {"share.auto.offset.reset": "latest"}, partitions=3)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import subprocess
 from collections.abc import Iterator
+from random import Random
 
 import pytest
 from confluent_kafka import AcknowledgeType, ShareConsumer
@@ -32,7 +33,8 @@ def ours(bootstrap: str) -> Iterator[logeion.Client]:
 
 @contextlib.contextmanager
 def confluent(bootstrap: str, name: str, mode: str) -> Iterator[ShareConsumer]:
-    consumer = ShareConsumer({"bootstrap.servers": bootstrap, "group.id": name, "share.acknowledgement.mode": mode})
+    settings = {"bootstrap.servers": bootstrap, "group.id": name, "share.acknowledgement.mode": mode}
+    consumer = ShareConsumer(settings | {"check.crcs": True})
     try:
         consumer.subscribe([name])
         yield consumer
@@ -46,8 +48,18 @@ def run(command: list[str]) -> str:
     return done.stdout
 
 
-def test_confluent_kafka_accepts_releases_and_rejects(bootstrap: str, ours: logeion.Client) -> None:
-    name, seen = jobs(ours, STORY, THREE_ATTEMPTS), []
+def send_story(client: logeion.Client, codec: str) -> str:
+    """The name of a queue with the story in one batch. Its keys are so large that retries come in cut batches."""
+    name = jobs(client, [], THREE_ATTEMPTS)
+    with client.producer(linger_ms=10_000, compression_type=codec) as producer:
+        for value in STORY:
+            producer.send(name, value, Random(value).randbytes(10_000).hex().encode(), headers=[("own", value)])
+    return name
+
+
+@pytest.mark.parametrize("codec", ["none", "zstd"])
+def test_confluent_kafka_accepts_releases_and_rejects(bootstrap: str, ours: logeion.Client, codec: str) -> None:
+    name, seen = send_story(ours, codec), []
     with confluent(bootstrap, name, "explicit") as consumer:
 
         def work() -> bool:
@@ -81,10 +93,10 @@ def test_confluent_kafka_accepts_by_polling_and_releases_by_closing(bootstrap: s
     assert held <= {value for value, count in seen if count == 2}
 
 
-@pytest.mark.parametrize("mode", ["batch_optimized", "record_limit"])
-def test_java_accepts_releases_rejects_and_renews(bootstrap: str, ours: logeion.Client, mode: str) -> None:
+@pytest.mark.parametrize(("mode", "codec"), [("batch_optimized", "lz4"), ("record_limit", "none")])
+def test_java_accepts_releases_rejects_and_renews(bootstrap: str, ours: logeion.Client, mode: str, codec: str) -> None:
     need_java()
-    name = jobs(ours, STORY, THREE_ATTEMPTS)
+    name = send_story(ours, codec)
     printed = run(java_program("ShareWorker", bootstrap, name, str(len(DELIVERIES)), mode))
     assert sorted(printed.splitlines()) == DELIVERIES
     wait_until_finished(ours, name)

@@ -46,7 +46,7 @@ RANGES_MAX, TYPES_MAX = 25_000, 1_000_000
 # Up to this size, records are read and sent with the rest of the response. Larger spans go by ``sendfile``.
 COPIED_MAX = 64 * 1024
 
-_SIZE = attrgetter("size")
+_SIZE, _IS_SPARSE = attrgetter("size"), attrgetter("sparse")
 
 # Java's share consumer ends at any other error of a fetched partition.
 _UNDERSTOOD = (
@@ -314,13 +314,15 @@ class FetchCall(ShareCall):
             records = link.recent[1]
         else:
             try:
-                records = self._read(key, acquired.spans)
+                records = self._read(link, lane, acquired)
             except (errors.StorageError, OSError) as error:
                 self._failures[key] = errors.KafkaStorageError(str(error))
                 return False
             if not records:
                 return False
-            if size <= BATCH_MAX and not self._slices:
+            if any(map(_IS_SPARSE, acquired.spans)):
+                size = sum(map(len, records))
+            elif size <= BATCH_MAX and not self._slices:
                 link.recent = acquired.spans, records
         self._grants[key] = Grant(lane, acquired.ranges, records)
         self._worker.keep_open(self._exchange.connection)
@@ -334,18 +336,17 @@ class FetchCall(ShareCall):
         traffic.bytes_out += size
         return True
 
-    def _read(self, key: Key, spans: list[m.FileSpan]) -> list[Buffer]:
-        """The bytes of these spans; none if a file was replaced, or the topic deleted."""
-        topic = self._cluster.image.topics.get(key[0])
-        if topic is None:
-            return []
-        view, files = self._partitions.link(topic, key[1]).source.view, self._cluster.system.files
+    def _read(self, link: QueueLink, lane: Lane, acquired: m.Acquired) -> list[Buffer]:
+        """The bytes to send for these records; none if a file was replaced, or the topic deleted."""
+        files = self._cluster.system.files
         records: list[Buffer] = []
-        for span in spans:
-            if span.chunk:
-                piece = self._partitions.sources.remote.span(span)
-            else:
-                piece = view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
+        for span in acquired.spans:
+            if span.sparse:
+                cut = link.cutter.cut(lane, span, acquired.ranges, partial(self._read_cached, link.key, span))
+                if cut:
+                    records.append(cut)
+                    continue
+            piece = self._open_span(link.key, span)
             if piece is None:
                 return []
             if piece.size > COPIED_MAX or not files.is_cached(piece.fd, piece.position, piece.size):
@@ -358,6 +359,26 @@ class FetchCall(ShareCall):
             finally:
                 piece.release()
         return records
+
+    def _open_span(self, key: Key, span: m.FileSpan) -> ByteRange | None:
+        topic = self._cluster.image.topics.get(key[0])
+        if topic is None:
+            return None
+        if span.chunk:
+            return self._partitions.sources.remote.span(span)
+        view = self._partitions.link(topic, key[1]).source.view
+        return view.span(span.segment, span.identity, span.position, span.size, span.first_offset)
+
+    def _read_cached(self, key: Key, span: m.FileSpan, at: int, size: int) -> bytes:
+        """A part of a span; no bytes unless it is in the page cache."""
+        piece, position = self._open_span(key, span), span.position + at
+        if piece is None:
+            return b""
+        try:
+            is_cached = self._cluster.system.files.is_cached(piece.fd, position, size)
+            return piece.file.read(size, position) if is_cached else b""
+        finally:
+            piece.release()
 
     def _give_back(self, lane: Lane, ranges: list[tuple[int, int, int]]) -> None:
         # The end of a session releases all its locks. By now the member's next session may have these records.

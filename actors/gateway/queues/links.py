@@ -27,6 +27,7 @@ from ...runtime.cluster.cluster_view import ClusterView
 from ...runtime.cluster.leader_lanes import UNANSWERED_MAX, Route, dial_leader
 from ...runtime.output.log_limit import LogLimit
 from ..core.requests import Deadline
+from .cutter import BatchCutter
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -74,6 +75,7 @@ class QueueLink:
         self.refusal: str = ""
         # The small batches that were read last. Members that take single records get the same batch again and again.
         self.recent: tuple[list[m.FileSpan], list[Buffer]] | None = None
+        self.cutter: BatchCutter = links.cutter
         self._links = links
         self._suspicion = links.cluster.suspicion
         self._configs: dict[str, str] = {}
@@ -172,6 +174,7 @@ class QueueLinks:
     def __init__(self, cluster: ClusterView, prepare: Callable[[Deadline], Awaitable[object]]) -> None:
         self.cluster = cluster
         self.pool: LanePool[QueueLink] = LanePool(cluster.loop, self._dial, on_closed=QueueLink.lost)
+        self.cutter: BatchCutter = BatchCutter(cluster.config.memory().cut_batches, cluster.after)
         self._prepare = prepare
         self._links: dict[tuple[str, Key], QueueLink] = {}
         self._log_limit = LogLimit(cluster.loop.time)
