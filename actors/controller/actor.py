@@ -176,7 +176,11 @@ class ControllerShell(Shell):
             ignores_case=self.system.files.ignores_case(self.spec.data_dir),
             groups=group_ranges(config.groups),
         )
-        settings = machine.Settings(session_s=config.rhythm()[1], rebalance_s=config.controller.rebalance_ms / 1000)
+        settings = machine.Settings(
+            session_s=config.rhythm()[1],
+            rebalance_s=config.controller.rebalance_ms / 1000,
+            dns_cache_s=config.controller.dns_cache_ms / 1000,
+        )
         return self.machine_class(defaults, self._new_id, image, settings)
 
     def raft_settings(self) -> RaftSettings:

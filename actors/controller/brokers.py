@@ -7,7 +7,7 @@ that leaves is taken out of the ISRs *before* the record that says it is gone, a
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import cache
 from typing import Literal
 
@@ -104,7 +104,7 @@ def returned(image: MetadataImage, node: int) -> list[PartitionChanged]:
     return [after for after in changes if after is not None]
 
 
-def handed_over(image: MetadataImage, nodes: Collection[int]) -> list[PartitionChanged]:
+def handed_over(image: MetadataImage, nodes: Collection[int], avoided: Sequence[int]) -> list[PartitionChanged]:
     """Replace these nodes as leaders and ISR members wherever another replica can lead.
 
     The image already says that the nodes are shutting down. Where several of them are a whole ISR, it becomes the ELR.
@@ -119,7 +119,9 @@ def handed_over(image: MetadataImage, nodes: Collection[int]) -> list[PartitionC
     changes = []
     for state in states.values():
         whole = len(state.isr) > 1 and all(member in nodes for member in state.isr)
-        changes.append(elections.change(image, state, rules(state.topic_id), isr=[] if whole else None))
+        changes.append(
+            elections.change(image, state, rules(state.topic_id), isr=[] if whole else None, avoided=avoided)
+        )
     return [after for after in changes if after is not None]
 
 

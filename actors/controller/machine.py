@@ -53,6 +53,7 @@ from . import (
     topics,
     voters,
 )
+from .dns_caches import DnsCaches
 from .sessions import Sessions
 from .stops import Stops
 
@@ -89,11 +90,13 @@ NODES_AWAITED_S = 5.0
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
     """``session_s``: a node without a heartbeat for so long is fenced; ``rebalance_s``: how often leaders are moved
-    back to preferred replicas (0: never); ``together_s``: how long a node that stops waits for another one."""
+    back to preferred replicas (0: never); ``together_s``: how long a node that stops waits for another one;
+    ``dns_cache_s``: how long leaders avoid a node that has started."""
 
     session_s: float = 1.0
     rebalance_s: float = 30.0
     together_s: float = 0.5
+    dns_cache_s: float = 0.0
 
 
 class Decision(NamedTuple):
@@ -122,6 +125,7 @@ class ControllerMachine:
         self.next_offset: int = 0
         self._sessions = Sessions(settings.session_s)
         self._stops = Stops(settings.together_s)
+        self._dns = DnsCaches(settings.dns_cache_s)
         self._rebalance_at: float | None = None
         # How far each node has read the metadata log, and when it said so.
         self.followed: dict[int, tuple[int, float]] = {}
@@ -143,6 +147,8 @@ class ControllerMachine:
         """Begin to lead, and begin every node's session. ``silent`` is the old leader, if it fell silent."""
         self._sessions.begin(self.image.brokers, now, silent)
         self.followed.clear()
+        # The log does not say when a node has started.
+        self._dns.note_starts(self.image.brokers, now)
         self._rebalance_at = now + self.settings.rebalance_s
 
     def reset(self, image: MetadataImage, next_offset: int) -> None:
@@ -169,7 +175,8 @@ class ControllerMachine:
         if self._rebalance_at is None:
             self._rebalance_at = now + self.settings.rebalance_s
         if self.settings.rebalance_s and now >= self._rebalance_at:
-            moved = list(islice(reassignments.imbalanced(self.image), REBALANCED_AT_ONCE))
+            avoided = self._dns.stale_nodes(self.image, now)
+            moved = list(islice(reassignments.imbalanced(self.image, avoided), REBALANCED_AT_ONCE))
             records += self._apply(moved)
             again = len(moved) == REBALANCED_AT_ONCE
             self._rebalance_at = now + (REBALANCE_AGAIN_S if again else self.settings.rebalance_s)
@@ -275,6 +282,7 @@ class ControllerMachine:
         if not same:
             records += self._gather(node)
             records += self._apply(brokers.left(image, [node], brokers.found_by(known, request)))
+            self._dns.note_starts([node], now)
         record = BrokerRegistered(
             node=node,
             incarnation=request.incarnation,
@@ -345,7 +353,7 @@ class ControllerMachine:
         elif image.eligible(node):
             leaving = self._stops.ask(image, node, now)
             records += self._apply(brokers.status(image, other, shutting_down=True) for other in leaving)
-            records += self._apply(brokers.handed_over(image, leaving))
+            records += self._apply(brokers.handed_over(image, leaving, self._dns.stale_nodes(image, now)))
         stopping = request.stopping and brokers.may_stop(image, node)
         return Decision(records, m.HeartbeatAnswered(fenced=node in image.fenced, may_stop=stopping))
 

@@ -7,7 +7,7 @@ changes. It raises the errors that Kafka answers.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from logeion.wire.errors import (
     ElectionNotNeededError,
@@ -123,12 +123,12 @@ def elect(image: MetadataImage, state: PartitionChanged, *, unclean: bool) -> Pa
     return after
 
 
-def imbalanced(image: MetadataImage) -> Iterator[PartitionChanged]:
-    """The partitions whose preferred replica could lead but does not, changed so that it leads."""
+def imbalanced(image: MetadataImage, avoided: Collection[int]) -> Iterator[PartitionChanged]:
+    """The partitions whose preferred replica could lead but does not, changed so that it leads, unless ``avoided``."""
     rules = elections.rules_by_topic(image)
     for state in image.partitions():
         preferred = state.replicas[0]
-        if state.leader != preferred and preferred in state.isr and image.eligible(preferred):
+        if preferred not in (state.leader, *avoided) and preferred in state.isr and image.eligible(preferred):
             after = elections.change(image, state, rules(state.topic_id), preferred=True)
             if after is not None:
                 yield after

@@ -18,7 +18,7 @@ class NodeSection(Section, frozen=True, kw_only=True):
     data_dir: str = "./logeion-data"
     """The data directory. It belongs to one node of one cluster."""
     rack: str | None = None
-    """This node's rack. The replicas of a partition are spread over racks."""
+    """This node's rack. The replicas of a partition are spread over racks. Empty: no rack."""
     starts: Annotated[int, Meta(ge=0, le=1000)] = 0
     """How many partitions, replicas and group coordinators may be starting at once. 0: 32 for each core, or 2 if there
     are more than four worker processes for each core."""
@@ -41,6 +41,10 @@ class NodeSection(Section, frozen=True, kw_only=True):
     disk_hung_ms: Milliseconds = 4_000
     """If a small sync takes longer than this, the node lets other nodes lead. It tries four syncs in that time. 0:
     never. A single node and the only voter ignore it."""
+
+    def __post_init__(self) -> None:
+        # Kubernetes gives an empty variable for a label that a pod does not have.
+        msgspec.structs.force_setattr(self, "rack", self.rack or None)
 
 
 class StorageSection(Section, frozen=True, kw_only=True):
@@ -106,6 +110,9 @@ class ControllerSection(Section, frozen=True, kw_only=True):
     (``controller.quorum.election.timeout.ms``). Each voter adds a random part of it."""
     rebalance_ms: Milliseconds = 30_000
     """How often leaders move back to their preferred replicas. 0: never."""
+    dns_cache_ms: Milliseconds = 60_000
+    """How long DNS caches may hold a node's old address. For this long after its start, a node that advertises a host
+    name gets no leaders back, and is the last choice for those of a node that stops. 0: no wait."""
 
 
 class ReplicaSection(Section, frozen=True, kw_only=True):

@@ -77,6 +77,7 @@ def config_of(on: Host) -> config.Config:
             session_ms=int(settings.session_s * 1000),
             election_ms=int(settings.election_s * 1000),
             rebalance_ms=int(settings.rebalance_s * 1000),
+            dns_cache_ms=int(settings.rebalance_s * 1000),
         ),
         replica=sections.ReplicaSection(
             lag_time_max_ms=int(settings.lag_time_max_s * 1000),
