@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import math
 import re
 from typing import Any
 
-INDEX = "apps.kubernetes.io/pod-index"
+INDEX, ZONE = "apps.kubernetes.io/pod-index", "topology.kubernetes.io/zone"
 
 
 def environment(pod: dict[str, Any]) -> dict[str, str]:
@@ -16,9 +17,9 @@ def environment(pod: dict[str, Any]) -> dict[str, str]:
     for variable in container["env"]:
         match variable:
             case {"valueFrom": {"fieldRef": {"fieldPath": path}}}:
-                value = fields[path]
+                value = fields.get(path, "")
             case {"valueFrom": {"resourceFieldRef": {"resource": "requests.cpu", "divisor": "1"}}}:
-                value = container["resources"]["requests"]["cpu"]
+                value = str(math.ceil(float(container["resources"]["requests"]["cpu"].replace("m", "e-3"))))
             case _:
                 value = re.sub(r"\$\((\w+)\)", lambda reference: found[reference[1]], variable["value"])
         found[variable["name"]] = value

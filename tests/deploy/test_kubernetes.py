@@ -11,13 +11,13 @@ import pytest
 import yaml
 from cryptography import x509
 
-from logeion.actors.node.http.access import shared_token
+from logeion.actors.node.http.access import open_guard, shared_token
 from logeion.actors.settings.addresses import advertised
 from logeion.actors.settings.loading import load
 from logeion.actors.tree.options import check_cluster
 from logeion.actors.tree.secured import check_listeners, doubts
 from logeion.cli.kit import profiles
-from tests.deploy.pod_environment import INDEX, environment
+from tests.deploy.pod_environment import INDEX, ZONE, environment
 from tests.harness.in_process import run
 
 
@@ -29,7 +29,9 @@ def contents(folder: Path) -> dict[Path, bytes]:
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
 
-@pytest.mark.parametrize("flags", ["--replicas 5", "--secure --registry-port 8081"])
+@pytest.mark.parametrize(
+    "flags", ["--replicas 1", "--replicas 1 --secure", "--replicas 5", "--secure --registry-port 8081"]
+)
 def test_each_pod_and_a_later_one_have_valid_settings(
     flags: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -46,7 +48,7 @@ def test_each_pod_and_a_later_one_have_valid_settings(
     spec = stateful_set["spec"]
     hosts = {node: f"no-{node}.{spec['serviceName']}.7.svc.k.test" for node in range(1, spec["replicas"] + 2)}
     for node, host in hosts.items():
-        pod = spec["template"] | {"metadata": {"labels": {INDEX: str(node)}}}
+        pod = spec["template"] | {"metadata": {"labels": {INDEX: str(node)} | ({ZONE: "2"} if node > 1 else {})}}
         config = load(out / "node.toml", environment(pod)).config
         check_listeners(config)
         check_cluster(config)
@@ -54,11 +56,18 @@ def test_each_pod_and_a_later_one_have_valid_settings(
         assert bool(config.sasl.max_reauth_ms) == ("--secure" in flags)
         assert (config.node.id, config.cluster_address(), config.workers(64)) == (node, (host, 9645), 1)
         assert config.voters() == {voter: (hosts[voter], 9645) for voter in list(hosts)[:-1]}
+        assert config.node.rack == ("2" if node > 1 else None)
+        assert config.topics.configs["min.insync.replicas"] == str(min(2, spec["replicas"]))
         ports = {port["name"]: port["containerPort"] for port in pod["spec"]["containers"][0]["ports"]}
         assert advertised(config.listeners) == f"{host}:{ports['kafka']}"
         assert (config.http.bind, config.http.port) == (["0.0.0.0"], ports["admin"])
         assert config.registry.port == ports.get("registry")
         assert profiles.load("./client.properties").admin_token == shared_token(config)
+        for endpoint in yaml.safe_load((out / "podmonitor.yaml").read_text())["spec"]["podMetricsEndpoints"]:
+            assert ports[endpoint["port"]] == config.http.port
+            if config.http.private:
+                token = out / endpoint["authorization"]["credentials"]["key"]
+                assert token.read_text() == open_guard(config, out / "certs").read_token
 
 
 @pytest.mark.parametrize("flags", ["", "--secure"])
@@ -66,7 +75,7 @@ def test_secrets_are_private_and_never_replaced(flags: str, tmp_path: Path) -> N
     said = generate(tmp_path, *flags.split())
     before = contents(tmp_path)
     public = said + "".join(text.decode() for path, text in before.items() if path.stat().st_mode & 0o077)
-    assert not re.search("[0-9a-f]{48}|PRIVATE KEY", public)
+    assert not re.search("[0-9a-f]{32}|PRIVATE KEY", public)
     assert "apply them again" in generate(tmp_path, "--secure", code=1)
     assert contents(tmp_path) == before
 

@@ -6,6 +6,7 @@ import json
 import re
 import secrets
 import shlex
+import textwrap
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,6 +19,7 @@ from logeion.cli.generate import layout
 from logeion.cli.generate.layout import ADMIN_PORT, CLUSTER_PORT, KAFKA_PORT, SECURED_PORT, template
 from logeion.cli.generate.secured import CERTS, certify, secured_files
 from logeion.cli.kit.terminal import say
+from logeion.console import tokens
 
 LOCAL_IMAGE = "logeion:local"
 HOST_MAX = 253
@@ -59,6 +61,10 @@ class Cluster:
         return [service + ending for service in (self.name, f"{self.name}-nodes") for ending in endings]
 
     @property
+    def labels(self) -> str:
+        return f'{{app.kubernetes.io/name: logeion, app.kubernetes.io/instance: "{self.name}"}}'
+
+    @property
     def kafka_port(self) -> int:
         return SECURED_PORT if self.secure else KAFKA_PORT
 
@@ -90,7 +96,10 @@ def _matching(pattern: str, wanted: str) -> Callable[[click.Context, click.Param
     "--namespace", default="default", show_default=True, help="The namespace, which is part of the nodes' host names.",
     callback=_matching(_LABEL, "up to 63 lowercase letters, digits and inner hyphens"),
 )  # fmt: skip
-@click.option("--replicas", default=3, show_default=True, type=click.IntRange(3, 100), help="The number of nodes.")
+@click.option(
+    "--replicas", default=3, show_default=True, type=click.IntRange(1, 100),
+    help="The number of nodes: 3 or more, or 1 for a small pod for development.",
+)  # fmt: skip
 @click.option(
     "--storage", default="10Gi", show_default=True, metavar="SIZE", help="The size of each node's volume.",
     callback=_matching(_SIZE, "a size as Kubernetes writes it, such as 500Mi, 100Gi or 2Ti"),
@@ -112,12 +121,17 @@ def kubernetes(out: Path, **options: Any) -> None:
     """
     cluster = Cluster(**options)
     layout.check_registry_port(cluster.registry_port, cluster.secure)
+    if cluster.replicas == 2:
+        raise click.UsageError("--replicas: two nodes stop when either fails; use 3 or more, or 1 for development")
     if len(cluster.hosts[-1]) > HOST_MAX:
         raise click.UsageError(f"the pods' host names exceed {HOST_MAX} characters: shorten --name or --namespace")
     texts, mounted = _secured(cluster, out) if cluster.secure else _plain(cluster)
+    if cluster.replicas == 1:
+        texts["node.toml"] = texts["node.toml"].replace('"min.insync.replicas" = "2"', '"min.insync.replicas" = "1"')
     texts["cluster.secret"] = secrets.token_hex(32) + "\n"
     texts["client.properties"] += f"admin.token={texts['admin.token']}"
     texts["logeion.yaml"] = _manifest(cluster)
+    texts["podmonitor.yaml"] = _pod_monitor(cluster)
     texts["kustomization.yaml"] = template("kustomization.yaml", name=cluster.name, namespace=cluster.namespace)
     texts["kustomization.yaml"] += "".join(f"      - {name}\n" for name in ("cluster.secret", *mounted))
     layout.check_new(out, texts, "edit the files there and apply them again, or name another folder with --out")
@@ -126,6 +140,8 @@ def kubernetes(out: Path, **options: Any) -> None:
         names = [f"*.{cluster.subdomain}", *cluster.service_names, *LOOPBACK]
         certify(out, {1: names})
         texts["kustomization.yaml"] += (
+            f"  # For Prometheus.\n  - name: {cluster.name}-metrics\n    options: {{disableNameSuffixHash: true}}\n"
+            f"    files: [{tokens.READ}, {CERTS}/ca.pem]\n"
             "\n# All pods share these certificates. To renew them, run this in the folder, and apply it:\n"
             f"# logeion generate certs --renew --node '{','.join(names)}'\n"
         )
@@ -148,6 +164,8 @@ def _secured(cluster: Cluster, out: Path) -> tuple[dict[str, str], list[str]]:
     texts = {name: text for name, text in of_hosts.items() if not name.startswith("node-")}
     texts["node.toml"] = _for_all_pods(of_hosts["node-1.toml"]).replace(f'"{CERTS}/', '"')
     texts["client.properties"] = texts["client.properties"].replace(f"/{CERTS}/", "/")
+    # No newline: the secret's value goes into an HTTP header.
+    texts[tokens.READ] = tokens.derived(texts[tokens.ADMIN].strip().encode(), tokens.READ)
     return texts, of_hosts["node-1.files"].split()
 
 
@@ -164,7 +182,9 @@ def _manifest(cluster: Cluster) -> str:
     text = template(
         "kubernetes.yaml",
         **vars(cluster),
-        labels=f'{{app.kubernetes.io/name: logeion, app.kubernetes.io/instance: "{cluster.name}"}}',
+        labels=cluster.labels,
+        requests="{cpu: 100m, memory: 512Mi}" if cluster.replicas == 1 else '{cpu: "1", memory: 1Gi}',
+        min_ready_s=0 if cluster.replicas == 1 else 30,
         subdomain=cluster.subdomain,
         scheme="HTTPS" if cluster.secure else "HTTP",
         kafka_port=cluster.kafka_port,
@@ -173,6 +193,23 @@ def _manifest(cluster: Cluster) -> str:
         container_ports="\n".join(f"{'':12}- {{name: {name}, containerPort: {port}}}" for name, port in of_pod.items()),
     )
     return text + (f'        storageClassName: "{cluster.storage_class}"\n' if cluster.storage_class else "")
+
+
+def _pod_monitor(cluster: Cluster) -> str:
+    lines = ["port: admin"]
+    if cluster.secure:
+        lines += (
+            "scheme: https",
+            "authorization:",
+            f"  credentials: {{name: {cluster.name}-metrics, key: {tokens.READ}}}",
+            "tlsConfig:",
+            "  # Prometheus connects to a pod's address, which the certificate does not have.",
+            f"  serverName: {cluster.subdomain}",
+            "  ca:",
+            f"    secret: {{name: {cluster.name}-metrics, key: ca.pem}}",
+        )
+    connection = textwrap.indent("\n".join(lines), " " * 6)
+    return template("podmonitor.yaml", **vars(cluster), labels=cluster.labels, connection=connection)
 
 
 def _say_next(cluster: Cluster, out: Path) -> None:

@@ -18,7 +18,7 @@ from logeion.cli.kit.paths import UserPath
 from logeion.cli.kit.terminal import say
 
 KAFKA_PORT, SECURED_PORT, ADMIN_PORT, CLUSTER_PORT = 9092, 9093, 9644, 9645
-SECRETS = ("cluster.secret", ".env", "users", "admin.token", "admin.properties", "client.properties")
+SECRETS = ("cluster.secret", ".env", "users", "admin.token", "read.token", "admin.properties", "client.properties")
 HOST_NETWORK = "network_mode: host"
 _EXISTS = "edit the files there, add a host with --add, or name another folder with --out"
 

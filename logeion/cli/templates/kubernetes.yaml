@@ -51,7 +51,7 @@ spec:
   # Without the partition, Kubernetes may restart a pod with the old template, and then replace it again.
   updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 0}}
   # Time for the clients' DNS caches to learn a new pod's address, before the next pod stops.
-  minReadySeconds: 30
+  minReadySeconds: $min_ready_s
   selector:
     matchLabels: $labels
   template:
@@ -98,6 +98,10 @@ spec:
               value: $name-$$(LOGEION_NODE__ID).$subdomain
             - name: LOGEION_CLUSTER__ADVERTISE
               value: $$(LOGEION_LISTENERS__ADVERTISE)
+            # From 1.35 on, Kubernetes copies this label from the pod's host. Without it, the node has no rack.
+            - name: LOGEION_NODE__RACK
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
             # One worker process for each requested core, however many the host has.
             - name: LOGEION_NODE__WORKERS
               valueFrom:
@@ -109,7 +113,7 @@ spec:
 $container_ports
           # No CPU limit: throttling delays heartbeats.
           resources:
-            requests: {cpu: "1", memory: 1Gi}
+            requests: $requests
             limits: {memory: 2Gi}
           # /livez needs neither a quorum nor recovered logs.
           startupProbe:
