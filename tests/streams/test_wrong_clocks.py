@@ -123,6 +123,29 @@ def test_a_mark_from_a_wrong_clock_does_not_make_the_backlog_behind_it_late(idle
     assert [record.value for record in driver.output(OUT)] == [2]
 
 
+@pytest.mark.parametrize("idle", [False, True])
+@pytest.mark.parametrize("ahead_ms", [10 * MINUTE, YEAR])
+def test_a_mark_from_a_wrong_clock_lets_no_input_overtake_another(ahead_ms: int, idle: bool) -> None:
+    processor, seen = make_processor(Tumbling(MINUTE)), []
+    for topic in (IN, Topic("other", key=str, value=int)):
+        processor.on(topic)(lambda record, task: seen.append(record.offset))
+    machine = machine_of(processor)
+    headers = [(MARK_HEADER, msgspec.json.encode(Mark("feeder", 0, 1, DAY + ahead_ms, idle)))]
+    for name, marks, minutes in (("in", [RawRecord(0, 0, None, None, headers)], (10, 30)), ("other", [], (20, 40))):
+        backlog = [RawRecord(minute, minute * MINUTE, b"a", b"1") for minute in minutes]
+        machine.arrived(name, Fetched(marks + backlog, 50, 0, True))
+    work(machine, DAY)
+    assert (seen, machine.late[0]) == ([10, 20, 30, 40], 0)
+
+
+def test_marks_count_once_they_have_been_a_little_ahead_for_a_minute() -> None:
+    time, reached = StreamTime(Times(), None, ["in"]), []
+    for wall_ms in (DAY, DAY + 59 * SECOND, DAY + MINUTE):
+        time.marked("in", Mark("feeder", 0, 1, wall_ms + 10 * MINUTE, False), wall_ms)
+        reached.append(time.now_ms)
+    assert reached == [-1, -1, DAY + MINUTE]
+
+
 def test_all_windows_before_a_checkpoint_of_an_earlier_release_count_as_emitted() -> None:
     time = StreamTime(msgspec.convert({"stream_ms": YEAR, "highest_ms": YEAR}, Times), None, [])
     time.add_window("w")

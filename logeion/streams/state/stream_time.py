@@ -72,6 +72,7 @@ class StreamTime:
         self._quiet_ms = 0  # for how long fetches have confirmed that there is no record
         self._confirmed_ms: int | None = None
         self._ahead_since_ms = NEVER  # since when each record has been ahead of the wall clock
+        self._marks_ahead_since_ms = NEVER  # the same for marks
 
     @property
     def times(self) -> Times:
@@ -147,14 +148,20 @@ class StreamTime:
             self._run_on_ms = self.now_ms
         self._upstream = self._upstream_with(topic, mark)
         self._limit_ms = self._slowest()
-        # A mark from a wrong clock would make the backlog behind it late.
-        self._reach(mark.time_ms if mark.time_ms <= wall_ms + FAR_MS else -1, wall_ms)
+        is_ahead = mark.time_ms > wall_ms + DOUBT_MS
+        self._marks_ahead_since_ms = min(self._marks_ahead_since_ms, wall_ms) if is_ahead else NEVER
+        self._reach(self._trusted_ms(mark, wall_ms), wall_ms)
 
-    def released_by(self, topic: str, mark: Mark) -> int:
+    def _trusted_ms(self, mark: Mark, wall_ms: int) -> int:
+        """The mark's time, or -1 if it is from a wrong clock: it would delay the backlog behind it, or make it late."""
+        tolerance_ms = FAR_MS if wall_ms >= self._marks_ahead_since_ms + DOUBT_MS else DOUBT_MS
+        return mark.time_ms if mark.time_ms <= wall_ms + tolerance_ms else -1
+
+    def released_by(self, topic: str, mark: Mark, wall_ms: int) -> int:
         """How far the tasks that feed ``topic`` would let stream time go after this mark."""
         upstream = self._upstream_with(topic, mark)
         slowest_ms = min(min(times) for source, times in upstream.items() if source.split()[0] == topic)
-        return min(slowest_ms, max(self._highest_ms, mark.time_ms))
+        return min(slowest_ms, max(self._highest_ms, self._trusted_ms(mark, wall_ms)))
 
     def _upstream_with(self, topic: str, mark: Mark) -> dict[str, list[int]]:
         source = f"{topic} {mark.processor}"

@@ -79,7 +79,7 @@ class Input:
             if raw.value is None and raw.headers and raw.headers[0][0] == MARK_HEADER:
                 self.head = msgspec.json.decode(raw.headers[0][1] or b"", type=Mark)
                 # Not the mark's own time: the older records of a slower task may stand behind the mark.
-                self.turn_ms = stream_time.released_by(self.where.topic, self.head)
+                self.turn_ms = stream_time.released_by(self.where.topic, self.head, wall_ms)
                 return
             self.head = self.read(self.where, raw)
             self.time_ms = self.turn_ms = raw.timestamp if time is None else checked_timestamp(time(self.head))
