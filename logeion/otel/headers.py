@@ -38,10 +38,10 @@ def extracted(headers: Headers) -> Context:
     return propagate.extract(texts, Context()) if texts else Context()
 
 
-def injected(headers: Headers, context: Context) -> Headers:
-    """The headers with this context in place of an earlier one."""
+def injected(headers: Headers, context: Context, ids: trace.SpanContext | None = None) -> Headers:
+    """The headers with this context in place of an earlier one. ``ids`` are those of its span, if known."""
     if len(context) == 1 and _has_default_propagators():  # so there is no baggage beside the span
-        ids = trace.get_current_span(context).get_span_context()
+        ids = ids or trace.get_current_span(context).get_span_context()
         if ids.is_valid and not ids.trace_state:
             others = [header for header in headers if header[0] not in ("traceparent", "tracestate")]
             return [*others, ("traceparent", b"00-%032x-%016x-%02x" % (ids.trace_id, ids.span_id, ids.trace_flags))]

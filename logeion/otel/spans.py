@@ -43,21 +43,23 @@ class Tracer:
         self._processing = _histogram(meter, "messaging.process.duration", "Time to handle a record or a batch.")
 
     def send(self, topic: str, headers: Headers) -> tuple[telemetry.Span, Headers]:
-        if is_instrumentation_enabled():
+        current = context.get_current()
+        # Suppressing the instrumentation makes a new context, which is no ``_Scope``.
+        if type(current) is _Scope or is_instrumentation_enabled():
             with self._guard:
-                parent = _choose_parent(headers)
-                labels = _labels("send", topic, "")
-                begun = self._unsampled_child(parent) or self._tracer.start_span(
-                    f"send {topic}", parent, trace.SpanKind.PRODUCER, labels.copy()
-                )
+                parent, labels = _choose_parent(current, headers), _labels("send", topic, "")
+                if self._drops_children(ids := _ids(parent)):
+                    timer = _Timer(self._sending, labels, self._guard) if self._times_all else _NoSpan()
+                    return timer, injected(headers, parent, ids)
+                begun = self._tracer.start_span(f"send {topic}", parent, trace.SpanKind.PRODUCER, labels.copy())
                 span = self._span(begun, parent, self._sending, labels)
-                return span, injected(headers, span.context)
+                return span, injected(headers, span.context, span.context.ids)
         return _NoSpan(), headers
 
     def add_context(self, headers: Headers) -> Headers:
         if is_instrumentation_enabled():
             with self._guard:
-                return injected(headers, _choose_parent(headers))
+                return injected(headers, _choose_parent(context.get_current(), headers))
         return headers
 
     def process(
@@ -66,14 +68,15 @@ class Tracer:
         if is_instrumentation_enabled():
             with self._guard:
                 parent = extracted(headers)
-                if (begun := self._unsampled_child(parent)) is not None:
+                if parent and self._drops_children(ids := _ids(parent)):
+                    begun = trace.NonRecordingSpan(ids)
                     return self._span(begun, parent, self._processing, _labels("process", topic, group))
                 details: Attributes = {PARTITION: str(partition)}
                 if offset >= 0:  # a processor's timer has none
                     details[OFFSET] = offset
                 if attempt:
                     details["logeion.attempt"] = attempt
-                return self._process(group, topic, parent, [parent], details)
+                return self._process(group, topic, parent, [parent] if parent else [], details)
         return _NoSpan()
 
     def process_batch(self, group: str, records: Sequence[tuple[str, Headers]]) -> telemetry.Span:
@@ -87,32 +90,31 @@ class Tracer:
 
     def _process(self, group: str, topic: str, parent: Context, origins: list[Context], details: Attributes) -> _Span:
         labels = _labels("process", topic, group)
-        links = [trace.Link(ids) for ids in map(_ids, filter(None, origins)) if ids.is_valid]
+        links = [trace.Link(ids) for ids in map(_ids, filter(None, origins)) if ids.is_valid] if origins else []
         name = f"process {topic}".rstrip()
         begun = self._tracer.start_span(name, parent, trace.SpanKind.CONSUMER, labels | details, links)
         return self._span(begun, parent, self._processing, labels)
 
     def _span(self, begun: trace.Span, parent: Context, durations: metrics.Histogram, labels: Attributes) -> _Span:
-        return _Span(begun, parent, durations, labels, self._guard, timed=self._times_all or begun.is_recording())
+        return _Span(begun, parent, durations, labels, self._guard, self._times_all)
 
-    def _unsampled_child(self, parent: Context) -> trace.Span | None:
-        """A span with its parent's ids, if the sampler is sure to drop it. None: the SDK must decide."""
-        if not parent or (ids := _ids(parent)).trace_flags.sampled or not ids.is_valid:
-            return None
+    def _drops_children(self, ids: trace.SpanContext) -> bool:
+        """Whether the sampler is sure to drop a child of this span. Such a child keeps its parent's ids."""
+        if ids.trace_flags.sampled or not ids.is_valid:
+            return False
         # A proxy stands for the tracer of a global provider that was set after ``instrument``.
         owner = trace.get_tracer_provider() if type(self._tracer) is trace.ProxyTracer else self._tracer
         sampler = getattr(owner, "sampler", None)
         if sampler is not self._sampler[0]:
             self._sampler = sampler, _follows_parents(sampler)
-        return trace.NonRecordingSpan(ids) if self._sampler[1] else None
+        return self._sampler[1]
 
 
-def _choose_parent(headers: Headers) -> Context:
+def _choose_parent(current: Context, headers: Headers) -> Context:
     """The current context, except that a forwarded record stays in its own trace."""
-    current = context.get_current()
-    if headers:
-        given = extracted(headers)
-        if _ids(given).is_valid and _ids(given).trace_id != _ids(current).trace_id:
+    if headers and (given := extracted(headers)):
+        ids = _ids(given)
+        if ids.is_valid and ids.trace_id != _ids(current).trace_id:
             return given
     return current
 
@@ -130,6 +132,7 @@ def _follows_parents(sampler: Any) -> bool:
 class _Scope(Context):
     """The context of a span. ``outer`` is the one to go back to, once the span is entered."""
 
+    ids: trace.SpanContext
     outer: Context | None = None
     ended = False
 
@@ -142,12 +145,13 @@ class _Span:
         durations: metrics.Histogram,
         labels: Attributes,
         guard: _Guard,
-        *,
-        timed: bool,
+        times_all: bool,
     ) -> None:
-        self._span, self._durations, self._labels, self._guard = span, durations, labels, guard
+        self._guard = guard
+        self._span = None if type(span) is trace.NonRecordingSpan else span  # None: nothing is left to record
         self.context = _Scope(trace.set_span_in_context(span, parent))
-        self._began: float | None = time.perf_counter() if timed else None  # None: nothing is left to record
+        self.context.ids = span.get_span_context()
+        self._timer = _Timer(durations, labels, guard) if times_all or span.is_recording() else _NoSpan()
 
     def enter(self) -> None:
         if self.context.outer is None:
@@ -155,7 +159,7 @@ class _Span:
             context.attach(self.context)
 
     def stored(self, partition: int, offset: int) -> None:
-        if type(self._span) is trace.NonRecordingSpan:
+        if self._span is None:
             return
         with self._guard:
             self._span.set_attribute(PARTITION, str(partition))
@@ -171,18 +175,16 @@ class _Span:
         # Not ``detach``: another task or thread may end the span, and a token is valid only where it was made.
         if scope.outer is not None and context.get_current() is scope:
             context.attach(scope.outer)
-        began, self._began = self._began, None
-        if began is None:
+        self._timer.end(error)
+        span, self._span = self._span, None
+        if span is None:
             return
+        if kind := error_type(error):
+            with self._guard:
+                span.set_attribute(ERROR, kind)
+                span.set_status(trace.StatusCode.ERROR)
         with self._guard:
-            labels = self._labels
-            if kind := error_type(error):
-                labels = labels | {ERROR: kind}
-                self._span.set_attribute(ERROR, kind)
-                self._span.set_status(trace.StatusCode.ERROR)
-            self._durations.record(time.perf_counter() - began, labels)
-        with self._guard:
-            self._span.end()
+            span.end()
 
 
 class _NoSpan:
@@ -193,6 +195,23 @@ class _NoSpan:
     def stored(self, partition: int, offset: int) -> None: ...
 
     def end(self, error: BaseException | str | None = None) -> None: ...
+
+
+class _Timer(_NoSpan):
+    """Records a duration, once. Alone, it stands for an unsampled ``send`` span."""
+
+    def __init__(self, durations: metrics.Histogram, labels: Attributes, guard: _Guard) -> None:
+        self._durations, self._labels, self._guard = durations, labels, guard
+        self._began: float | None = time.perf_counter()
+
+    def end(self, error: BaseException | str | None = None) -> None:
+        began, self._began = self._began, None
+        if began is not None:
+            with self._guard:
+                kind = "" if error is None else error_type(error)
+                self._durations.record(
+                    time.perf_counter() - began, self._labels | {ERROR: kind} if kind else self._labels
+                )
 
 
 class _Guard:
@@ -229,4 +248,4 @@ def _labels(operation: str, topic: str, group: str) -> Attributes:
 
 
 def _ids(of: Context) -> trace.SpanContext:
-    return trace.get_current_span(of).get_span_context()
+    return of.ids if type(of) is _Scope else trace.get_current_span(of).get_span_context()

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import pytest
 from opentelemetry import baggage, propagate, trace
 from opentelemetry.context import Context
+from opentelemetry.instrumentation.utils import suppress_instrumentation
 from opentelemetry.sdk.trace import sampling
 
 from logeion.client.telemetry import Headers
@@ -40,6 +41,24 @@ def test_an_unsampled_record_passes_its_context_on(durations: str, timed: int, m
     watch.ended("send out", 1)
     for name in ("messaging.process.duration", "messaging.client.operation.duration"):
         assert [point.count for point in watch.points(name)] == [timed]
+
+
+def test_a_send_below_an_unsampled_root_counts_its_error_once_and_can_be_suppressed() -> None:
+    watch = Watch()
+    watch.traces.sampler = sampling.ParentBasedTraceIdRatio(0)
+    tracer = Tracer(watch.traces.get_tracer("logeion"), watch.meters.get_meter("logeion"))
+    handling, expected = tracer.process("g", "in", 0, 0, ()), {}
+    handling.enter()
+    propagate.inject(expected)
+    sending, sent = tracer.send("out", [("own", b"1")])
+    with suppress_instrumentation():
+        suppressed = tracer.send("out", ())[1]
+    handling.end()
+    sending.end(TimeoutError())
+    sending.end()
+    assert (sent, suppressed) == ([("own", b"1"), ("traceparent", expected["traceparent"].encode())], ())
+    (point,) = watch.points("messaging.client.operation.duration")
+    assert (point.count, point.attributes["error.type"]) == (1, "TimeoutError")
 
 
 def test_the_sampler_of_a_provider_that_is_set_later_counts(monkeypatch: pytest.MonkeyPatch) -> None:
