@@ -26,8 +26,9 @@ from logeion.cli.kit.common import (
     print_json,
     run_client,
 )
+from logeion.cli.kit.hints import again
 from logeion.cli.kit.paths import UserPath
-from logeion.cli.kit.terminal import in_line, say, writing
+from logeion.cli.kit.terminal import in_line, note, say, writing
 from logeion.cli.lifecycle.health import examine
 from logeion.cli.node import diagnosis, differences
 from logeion.cli.node.diagnosis import Finding
@@ -54,7 +55,7 @@ def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, time
 
     The checks: settings, open files, disk space, fsync times, stray directories, object store, load, build,
     certificates, clocks, health, addresses, versions, and differences between the nodes' files. The exit code is 10 if
-    there is a problem, and 0 if there are only warnings.
+    there is a problem, and 0 if there are only warnings. For stuck consumers and failing jobs, run `logeion top`.
     """
     found = findings(file, "" if host_only else bootstrap, timeout_s)
     verdicts = [finding.verdict for finding in found]
@@ -63,6 +64,8 @@ def doctor(file: Path | None, host_only: bool, output: str, bootstrap: str, time
     else:
         _show(found)
         say(f"{count(verdicts.count('problem'), 'problem')}, {count(verdicts.count('warning'), 'warning')}")
+        if any(finding.check == "health" for finding in found):
+            note(f"Consumers are not checked: `{again('top --once')}` shows the problems of groups and queues")
     return UNHEALTHY if "problem" in verdicts else OK
 
 
