@@ -46,6 +46,12 @@ async def stalled(cluster: Cluster, partitions: Sequence[PartitionState]) -> lis
         ]
 
 
+async def find_unwritable(cluster: Cluster, leader: int, topic: str, partitions: Iterable[int]) -> set[int]:
+    """Those of a leader's partitions whose disk is full, fails or hangs. The leader is asked once."""
+    answers = await _latest(cluster, {(topic, number): leader for number in partitions}, PROBE_REPLICA_ID)
+    return {number for (_, number), answer in answers.items() if answer.error_code == KafkaStorageError.code}
+
+
 async def records_ends(cluster: Cluster, partitions: Iterable[tuple[str, int]]) -> dict[tuple[str, int], int]:
     """The offset behind the last record that is not aborted, for the partitions whose leaders answer.
 

@@ -51,6 +51,7 @@ def test_a_full_disk_is_unhealthy_before_any_producer_has_tried(cluster, run):
     eventually(lambda: stalled(run).get("full-0") == "KAFKA_STORAGE_ERROR", lambda: stalled(run))
     eventually(lambda: "full-0" in shown(cluster), lambda: shown(cluster))
     eventually(lambda: f"! The disk of node {cluster.leader('full')} is full" in run("top --once"), "the finding")
+    assert run.json("topic describe full")["partitions"][0]["state"] == "stalled" in run("topic describe full")
     run("chaos heal")
     run("cluster health --wait 40")
 

@@ -26,7 +26,8 @@ from logeion.cli.kit.common import (
     size_text,
     yes_option,
 )
-from logeion.cli.kit.terminal import say
+from logeion.cli.kit.hints import again
+from logeion.cli.kit.terminal import note, say
 
 if TYPE_CHECKING:
     from logeion.client.admin.admin import ConfigValue
@@ -159,15 +160,19 @@ def ls(internal: bool, output: str, bootstrap: str, timeout_s: float) -> None:
 def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
     """Show the partitions of topic NAME. An eligible replica may lead although it is not in sync.
 
+    A stalled partition takes no records, because its leader's disk is full, fails or hangs.
+
     A tiered topic also shows the offsets and sizes of both tiers, to a user who may describe the cluster.
     """
     tiers: dict[int, PartitionTiers] = {}
+    stalled: set[int] = set()
 
     async def work(cluster: Cluster) -> tuple[TopicInfo, list[PartitionState], int, dict[int, int], dict[int, int]]:
         import asyncio
 
         from logeion.cli.kit.names import existing_topic
         from logeion.client.admin.operations import Operations
+        from logeion.client.admin.probe import find_unwritable
         from logeion.client.admin.tiers import describe_tiers
         from logeion.client.consumer.consumer import EARLIEST, LATEST, Consumer
         from logeion.errors import LogeionError
@@ -187,6 +192,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 async with asyncio.timeout(min(OFFSETS_S, timeout_s / 2)):
                     starts.update(await consumer.offsets(name, led, EARLIEST))
                     ends.update(await consumer.offsets(name, led, LATEST))
+                    stalled.update(await find_unwritable(cluster, leader, name, led))
                     tiers.update(
                         (row.partition, row) for row in (await describe_tiers(cluster, leader, name)).partitions
                     )
@@ -213,7 +219,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 "in_sync": list(partition.in_sync),
                 "eligible": None if partition.eligible is None else list(partition.eligible),
                 "offline": list(partition.offline),
-                "state": _state(partition, least),
+                "state": _state(partition, least, stalled),
                 "start": starts.get(partition.partition),
                 "end": ends.get(partition.partition),
                 **of_tiers(partition),
@@ -232,7 +238,7 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
                 ",".join(map(str, partition.replicas)),
                 ",".join(map(str, partition.in_sync)) or None,
                 ",".join(map(str, partition.eligible or ())) or None,
-                _state(partition, least),
+                _state(partition, least, stalled),
                 starts.get(partition.partition),
                 ends.get(partition.partition),
                 *(size_text(value) if key.endswith("bytes") else value for key, value in of_tiers(partition).items()),
@@ -240,12 +246,16 @@ def describe(name: str, output: str, bootstrap: str, timeout_s: float) -> None:
             for partition in partitions
         ],
     )
+    if stalled:
+        note(f"warning: a stalled leader's disk is full, fails or hangs: see `{again('cluster health')}`")
 
 
-def _state(partition: PartitionState, least: int) -> str:
+def _state(partition: PartitionState, least: int, stalled: set[int]) -> str:
     """The partition's most serious problem, or "ok"."""
     if partition.leader < 0:
         return "offline"
+    if partition.partition in stalled:
+        return "stalled"
     if len(partition.in_sync) < min(least, len(partition.replicas)):
         return "under min ISR"
     return "under-replicated" if len(partition.in_sync) < len(partition.replicas) else "ok"
