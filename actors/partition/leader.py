@@ -42,6 +42,7 @@ from ..messages import (
     Watch,
     WriteMarker,
 )
+from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.system import System
 from ..storage.commits import Commits
 from ..storage.room import Room
@@ -380,8 +381,9 @@ class LeaderService:
 
     def obstacle(self) -> str:
         """Why the disk keeps this leader from taking records now; empty if it does not."""
-        if self._room.measure().is_short:
-            return self._room.refusal()
+        room = self._room.measure()
+        if room.is_exhausted if self._topic in INTERNAL_TOPICS else room.is_short:
+            return room.refusal()
         return "a sync of the log hangs" if self.syncer.overdue else ""
 
     @property

@@ -78,6 +78,11 @@ class Room:
         """Whether producers are refused."""
         return self.for_producers <= 0
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether internal topics are refused too."""
+        return self.is_short and (bool(self._cause) or self.for_coordinators <= 0)
+
     def refusal(self) -> str:
         """Why records are refused, and what helps."""
         cause = self._cause or f"{self._free:,} bytes are free, and storage.reserve_bytes keeps {self._headroom:,}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import shutil
 import signal
@@ -21,6 +22,7 @@ from logeion.log.disk.files import Files
 from logeion.log.disk.store import Store
 from tests.harness.broker import running_broker
 from tests.harness.cluster import running_cluster
+from tests.harness.command import run_logeion
 from tests.harness.histories import create_topic
 from tests.harness.in_process import values
 from tests.harness.polling import until
@@ -122,6 +124,13 @@ def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_pat
         assert (disk / reserve.NAME).stat().st_size == MIB
         # All records are in the active segment, and the gateway now has its file open.
         assert clients.read_and_commit("logs") == 0
+        (disk / "other").write_bytes(bytes(MIB // 4))
+
+        def find_stalled() -> list[str]:
+            rows = json.loads(run_logeion("cluster", "health", "-o", "json", "-b", broker.bootstrap).stdout)["stalled"]
+            return [row["topic"] for row in rows]
+
+        until(lambda: find_stalled() == ["logs"], WAIT_S, find_stalled)
         clients.delete_records("logs")
         clients.send("logs", 1)
         assert clients.outcomes == list(range(401))

@@ -54,6 +54,15 @@ def test_the_reserve_file_follows_the_partitions_and_the_setting(tmp_path: Path)
     assert not reserve.draw(str(tmp_path))
 
 
+def test_internal_topics_have_room_after_producers_are_refused(tmp_path: Path) -> None:
+    system = System(Mock(), Config(node=NodeSection(data_dir=str(tmp_path))))
+    system.files, found = Told(), []
+    for system.files.free in (2 * SETTING, SETTING, 0):
+        room = Room(system, "logs-0").measure()
+        found.append((room.is_short, room.is_exhausted))
+    assert found == [(False, False), (True, False), (True, True)]
+
+
 def test_logs_ask_a_disk_with_plenty_of_room_once_for_all_and_each_sees_a_shortage() -> None:
     loop, disk = Mock(), Mock()
     system = System(loop)
