@@ -17,7 +17,8 @@ from logeion.schemas.errors import PayloadError
 from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER
 from logeion.wire.batch import BatchHeader
 from logeion.wire.errors import InvalidRecordError, KafkaError
-from logeion.wire.spans import PAGE_ITEMS, pages
+from logeion.wire.record_walk import PAGE_ITEMS
+from logeion.wire.spans import pages
 from logeion.wire.varints import get_varint
 
 # A refusal names at most so many records.

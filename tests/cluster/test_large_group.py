@@ -9,7 +9,7 @@ from confluent_kafka import ConsumerGroupTopicPartitions, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from logeion.actors.coordinator.stored import LARGE_GROUP
-from logeion.wire.spans import PAGE_ITEMS
+from logeion.wire.record_walk import PAGE_ITEMS
 from tests.harness.cluster import running_cluster
 
 pytestmark = pytest.mark.second_tier

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 
 from logeion.log.cleaner.compacted_batch import rebuilt
 from logeion.log.cleaner.compaction import compaction
-from logeion.log.cleaner.offset_map import OffsetMap, digest
 from logeion.log.formats import names
 from logeion.log.log import Log
 from logeion.log.reading.lookup import search
-from logeion.log.steps import Aside, finish
+from logeion.log.steps import Aside, Claim, finish
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
+from logeion.wire.record_walk import PAGE_BYTES, PAGE_ITEMS
 from logeion.wire.records import Record, batch_records, build_batch
 from tests.log.disk import MemoryDisk
 from tests.log.test_compaction import _log
@@ -32,15 +32,6 @@ def table(log: Log) -> dict[bytes | None, bytes]:
     """What a reader of the whole log ends up with."""
     last = {r.key: r.value for header, data in batches_of(log) for r in batch_records(data, header, max_bytes=2**24)}
     return {key: value for key, value in last.items() if value is not None}
-
-
-@given(st.lists(st.binary(max_size=1), min_size=1))
-def test_a_full_map_knows_the_last_offset_of_each_key(keys: list[bytes]) -> None:
-    expected = {key: offset for offset, key in enumerate(keys, 2**40)}
-    latest = OffsetMap(2**40, len(expected))
-    latest.put(b"".join(latest.entry(digest(key), offset) for offset, key in enumerate(keys, 2**40)))
-    assert {key: latest.last(digest(key)) for key in keys} == expected
-    assert (latest.room, latest.last(digest(b"other"))) == (0, -1)
 
 
 @given(RECORDS, st.randoms(), st.none() | st.just(NOW))
@@ -118,7 +109,7 @@ def test_large_keys_and_values_are_unpacked_hashed_and_packed_aside(codec: int) 
     log, large = _log(segment_bytes=2**20), bytes(range(8)) * 2**18
     append(log, b"old", large, key=large, codec=codec)
     settle(log)
-    assert sum(isinstance(need, Aside) for need in compaction(log, NOW)) >= 7
+    assert sum(isinstance(need, Aside) for need in compaction(log, NOW)) >= 5
     assert records_of(log) == {1: large}
 
 
@@ -155,3 +146,47 @@ def test_one_outdated_record_among_many_is_found(outdated: int) -> None:
     settle(log)
     compact(log, NOW)
     assert set(range(769)) - records_of(log).keys() == {outdated}
+
+
+def test_records_that_claim_the_same_offset_are_compacted_by_their_own_keys() -> None:
+    log = _log(compact=False)
+    put(log, build_batch([Record(0, NOW, key, b"old") for key in (b"x", b"y", b"z")], last_offset=2))
+    append(log, None, key=b"x")
+    append(log, b"no key", key=None)
+    log.configure(replace(log.config, compact=True))
+    settle(log)
+    compact(log, NOW)
+    assert table(log) == {b"y": b"old", b"z": b"old"} and batches_of(log)[0][0].count == 2
+
+
+def test_a_batch_of_many_pages_and_windows_keeps_the_last_record_of_each_key() -> None:
+    chance, log = random.Random(1), _log(segment_bytes=2**22)
+    records = [Record(n, NOW, b"%d" % chance.randrange(900), chance.randbytes(n % 300)) for n in range(1500)]
+    put(log, build_batch(records))
+    settle(log)
+    compact(log, NOW)
+    last = {record.key: record for record in records}
+    ((header, data),) = batches_of(log)
+    assert batch_records(data, header, max_bytes=2**22) == [record for record in records if last[record.key] is record]
+
+
+@pytest.mark.parametrize(
+    "huge", [Record(1, NOW, b"k", bytes(20 * PAGE_BYTES)), Record(1, NOW, b"k", b"", [("", None)] * 20 * PAGE_ITEMS)]
+)
+def test_a_huge_record_is_copied_in_many_steps(huge: Record) -> None:
+    batch = memoryview(build_batch([Record(0, NOW, b"k", b""), huge]))
+    assert len(list(rebuilt(b"\0\1", None, read_header(batch), batch[HEADER_SIZE:]))) >= 20
+
+
+@pytest.mark.parametrize("claims", [1, 2])
+def test_a_compaction_that_is_dropped_in_either_pass_frees_its_claim_and_its_file(claims: int) -> None:
+    disk = MemoryDisk()
+    log = _log(disk, segment_bytes=2**20)
+    append(log, b"old", bytes(2**21), codec=4)
+    settle(log)
+    steps = compaction(log, NOW)
+    for _ in range(claims):
+        claim = next(need for need in steps if isinstance(need, Claim))
+    assert not claim.over
+    del steps
+    assert claim.over and not [name for name in disk.names if name.endswith(names.CLEANED)]

@@ -12,8 +12,9 @@ from hypothesis import strategies as st
 from logeion.wire.batch import HEADER_SIZE, pack_batch, read_header
 from logeion.wire.compression import GZIP, decompress
 from logeion.wire.errors import CorruptMessageError, OversizedError
+from logeion.wire.record_walk import PAGE_ITEMS, WINDOW_BYTES
 from logeion.wire.records import Record, batch_records, build_batch
-from logeion.wire.spans import PAGE_ITEMS, pages, parts
+from logeion.wire.spans import pages, parts
 
 FIELD = st.none() | st.binary(max_size=80)
 RECORDS = st.lists(
@@ -63,3 +64,14 @@ def test_gzip_members_may_end_anywhere_in_a_piece(sizes: list[tuple[int, int]]) 
     members = [random.Random(1).randbytes(noise) + bytes(zeros) for noise, zeros in sizes]
     plain = b"".join(members)
     assert bytes(decompress(GZIP, b"".join(gzip.compress(member, 1) for member in members), len(plain))) == plain
+
+
+def test_each_field_may_lie_at_the_end_of_a_window() -> None:
+    for size in range(WINDOW_BYTES - 120, WINDOW_BYTES + 5):
+        filler = bytes(size)
+        rows = [(filler, b"v", []), (b"k", filler, []), (None, None, [("h" * size, filler), ("h", b"x" * 70)])]
+        for row in rows:
+            records = [Record(0, 0, *row), Record(2**20, 2**62, b"key" * 22, None, [("h", None)])]
+            batch = memoryview(build_batch(records))
+            found = [span[:4] for page in pages(batch[HEADER_SIZE:], read_header(batch)) for span in page]
+            assert found == [(record.offset, record.timestamp, record.key, record.value is None) for record in records]

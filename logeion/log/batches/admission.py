@@ -26,7 +26,7 @@ from logeion.wire.errors import (
     KafkaError,
     MessageTooLargeError,
 )
-from logeion.wire.spans import pages
+from logeion.wire.record_walk import RecordWalk
 
 from ..config import LONG_MAX, LogConfig
 from ..disk.files import Data
@@ -129,11 +129,13 @@ def _check_records(header: BatchHeader, config: LogConfig, now_ms: int, body: me
     bad: list[tuple[int, str]] = []
     kind: type[KafkaError] = InvalidRecordError
     number, unnamed, newest = 0, 0, -1
-    for page in pages(body, header):
-        for delta, timestamp, key, _, _, _ in page:
-            if delta != number:
-                raise CorruptMessageError(f"record {number} of the batch has offset delta {delta}")
-            if key is None and config.compact:
+    walk, needs_key = RecordWalk(body, header), config.compact
+    while walk.next_page():
+        while walk.next_record():
+            timestamp = walk.timestamp
+            if walk.offset_delta != number:
+                raise CorruptMessageError(f"record {number} of the batch has offset delta {walk.offset_delta}")
+            if walk.key_size < 0 and needs_key:
                 bad.append((number, "a compacted topic takes no record without a key"))
             elif timestamp >= 0 and not low <= timestamp <= high:
                 kind = InvalidTimestampError

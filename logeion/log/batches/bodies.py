@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 
 from logeion.wire.batch import HEADER_SIZE, BatchHeader
-from logeion.wire.compression import compress, decompress
+from logeion.wire.compression import LZ4, SNAPPY, compress, decompress
 from logeion.wire.errors import CorruptMessageError, OversizedError, WireError
 
 from ..config import LogConfig
@@ -18,6 +18,8 @@ UNREADABLE = (CorruptMessageError, WireError)
 
 # A codec runs in a thread if it gets more bytes than this, or a higher level.
 SHORT_BYTES, SHORT_LEVEL = 32 * 1024, 9
+# The same for compression by snappy, or by lz4 without a level. They need under a millisecond for this.
+QUICK_BYTES = 128 * 1024
 # A process has one decompressed body of more bytes than this at a time.
 LARGE_BYTES = 1024 * 1024
 
@@ -50,5 +52,6 @@ def compressed(codec: int, body: Data, level: int | None = None) -> Steps[Data]:
     """The body as a batch of this codec holds it."""
     if not codec:
         return body
-    long = len(body) > SHORT_BYTES or (level or 0) > SHORT_LEVEL
+    is_quick = codec in (SNAPPY, LZ4) and level is None
+    long = len(body) > (QUICK_BYTES if is_quick else SHORT_BYTES) or (level or 0) > SHORT_LEVEL
     return (yield from aside(partial(compress, codec, body, level), long=long))

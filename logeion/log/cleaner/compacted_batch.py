@@ -2,85 +2,137 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from functools import partial
-from itertools import compress
 
-from logeion.wire.batch import CODEC_MASK, DELETE_HORIZON, BatchHeader, pack_batch
+from logeion.wire.batch import CODEC_MASK, DELETE_HORIZON, BatchHeader, Bytes, new_batch
 from logeion.wire.errors import CorruptMessageError
-from logeion.wire.spans import PAGE_BYTES, begin_record, pages
+from logeion.wire.record_walk import PAGE_BYTES, PAGE_ITEMS, RecordWalk
+from logeion.wire.spans import begin_record
 
 from ..batches.bodies import compressed
 from ..steps import Steps, aside
-from .offset_map import OffsetMap, digest
+from .offset_map import OffsetMap
 
 
 def map_keys(latest: OffsetMap, header: BatchHeader, body: memoryview) -> Steps[None]:
     """Note the batch's keys. A batch that cannot be read to its end must hide no older record, and notes none."""
-    found = []
-    for page in pages(body, header):
-        entries = []
-        for delta, _, key, is_tombstone, _, _ in page:
-            if not 0 <= delta <= header.last_offset_delta:
-                raise CorruptMessageError(f"a record has the offset delta {delta}")
-            if key is None or is_tombstone:
-                latest.mark(header.base_offset + delta)
-            if key is not None:
-                hashed = digest(key) if len(key) < PAGE_BYTES else (yield from aside(partial(digest, key)))
-                entries.append(latest.entry(hashed, header.base_offset + delta))
-        found.append(b"".join(entries))
-        yield None
-    for joined in found:
-        latest.put(joined)
-        yield None
+    latest.begin_batch(header)
+    walk = RecordWalk(body, header)
+    while walk.next_page():
+        if walk.index >= 0:
+            yield None
+        while walk.next_record():
+            _check_offset(walk, header)
+            if walk.key_size < 0:
+                latest.stage_keyless()
+                continue
+            if walk.key_size < PAGE_BYTES:
+                first, second = latest.hash.hash_short(walk.copy(walk.key_at, walk.key_at + walk.key_size))
+            else:
+                first, second = yield from _hash_aside(latest, walk, body)
+            latest.stage(first, second, walk.is_tombstone)
+    for start in range(0, header.count, PAGE_ITEMS):
+        if start:
+            yield None
+        latest.apply_staged(start, min(start + PAGE_ITEMS, header.count))
 
 
 def thinned(
-    latest: OffsetMap, expired: bool, new_horizon: int, header: BatchHeader, body: memoryview
+    latest: OffsetMap, marks: bytes | None, expired: bool, new_horizon: int, header: BatchHeader, body: memoryview
 ) -> Steps[bytes | None]:
-    """The batch without its outdated records, and without tombstones if it has ``expired``; None if nothing changes."""
+    """The batch without its outdated records, and without tombstones if it has ``expired``; None if nothing changes.
+
+    ``marks`` is the result of ``OffsetMap.read_marks``.
+    """
     horizon = header.delete_horizon_ms
-    kept, tombstones = bytearray(), False
-    for page in pages(body, header):
-        for delta, _, key, is_tombstone, _, _ in page:
-            if not 0 <= delta <= header.last_offset_delta:
-                raise CorruptMessageError(f"a record has the offset delta {delta}")
-            keeps = False
-            if key is not None and not (is_tombstone and expired):
-                hashed = digest(key) if len(key) < PAGE_BYTES else (yield from aside(partial(digest, key)))
-                keeps = header.base_offset + delta >= latest.last(hashed)
-                tombstones |= keeps and is_tombstone
-            kept.append(keeps)
-        yield None
-    if False not in kept and (horizon is not None or not tombstones):
+    kept, tombstones = bytearray(header.count), False
+    walk = RecordWalk(body, header)
+    while walk.next_page():
+        if walk.index >= 0:
+            yield None
+        while walk.next_record():
+            _check_offset(walk, header)
+            if walk.key_size < 0 or (walk.is_tombstone and expired):
+                continue
+            if marks is not None:
+                keeps = marks[walk.index] == 1
+            else:
+                if walk.key_size < PAGE_BYTES:
+                    first, second = latest.hash.hash_short(walk.copy(walk.key_at, walk.key_at + walk.key_size))
+                else:
+                    first, second = yield from _hash_aside(latest, walk, body)
+                keeps = not latest.has_newer(first, second, header.base_offset + walk.index)
+            if keeps:
+                kept[walk.index] = 1
+                tombstones = tombstones or walk.is_tombstone
+    if 0 not in kept and (horizon is not None or not tombstones):
         return None
-    if True not in kept:
+    if 1 not in kept:
         return emptied(header)
     if horizon is None:
         horizon = new_horizon
-    return (yield from rebuilt(kept, horizon if tombstones else None, header, body))
+    return (yield from rebuilt(bytes(kept), horizon if tombstones else None, header, body))
 
 
-def rebuilt(kept: bytes | bytearray, horizon: int | None, header: BatchHeader, body: memoryview) -> Steps[bytes]:
+def rebuilt(kept: bytes, horizon: int | None, header: BatchHeader, body: memoryview) -> Steps[bytes]:
     """The batch with this delete horizon, and with the records that have a 1 in ``kept``."""
-    out, choices = bytearray(), iter(kept)
-    base, newest = horizon, -1
-    for page in pages(body, header):
-        for delta, timestamp, _, _, rest, stop in compress(page, choices):
-            base, newest = timestamp if base is None else base, max(newest, timestamp)
-            begin_record(out, timestamp - base, delta, stop - rest)
-            while stop - rest > PAGE_BYTES:
-                out += body[rest : (rest := rest + PAGE_BYTES)]
+    out, walk = bytearray(), RecordWalk(body, header)
+    base, newest, count = -1 if horizon is None else horizon, -1, 0
+    while walk.next_page():
+        if walk.index >= 0:
+            yield None
+        # Neighbouring records that stay as they are get copied together.
+        start = stop = 0
+        while walk.next_record():
+            if walk.index >= len(kept) or not kept[walk.index]:
+                continue
+            if not count and horizon is None:
+                base = walk.timestamp
+            newest, count = max(newest, walk.timestamp), count + 1
+            if base != header.base_timestamp or header.log_append_time:
+                out += walk.copy(start, stop)
+                begin_record(out, walk.timestamp - base, walk.offset_delta, walk.stop - walk.rest)
+                start = walk.rest
+            elif walk.start != stop:
+                out += walk.copy(start, stop)
+                start = walk.start
+            stop = walk.stop
+            while stop - start > PAGE_BYTES:
+                out += body[start : start + PAGE_BYTES]
+                start += PAGE_BYTES
                 yield None
-            out += body[rest:stop]
-        yield None
-    assert base is not None, "a batch without a horizon keeps a record"
+        out += walk.copy(start, stop)
     attributes = header.attributes & ~DELETE_HORIZON | (0 if horizon is None else DELETE_HORIZON)
-    header = replace(header, attributes=attributes, base_timestamp=base, max_timestamp=newest, count=kept.count(1))
-    return pack_batch(header, (yield from compressed(header.codec, out)))
+    packed = yield from compressed(header.codec, out)
+    return _repack(header, attributes, base, newest, count, packed)
 
 
 def emptied(header: BatchHeader) -> bytes:
     """The batch without records. It keeps its newest timestamp, by which retention goes."""
-    attributes = header.attributes & ~(CODEC_MASK | DELETE_HORIZON)
-    return pack_batch(replace(header, attributes=attributes, base_timestamp=-1, count=0), b"")
+    return _repack(header, header.attributes & ~(CODEC_MASK | DELETE_HORIZON), -1, header.max_timestamp, 0, b"")
+
+
+def _repack(header: BatchHeader, attributes: int, base: int, newest: int, count: int, body: Bytes) -> bytes:
+    """``dataclasses.replace`` would cost more than all other work on a small batch."""
+    return new_batch(
+        body,
+        base_offset=header.base_offset,
+        leader_epoch=header.leader_epoch,
+        attributes=attributes,
+        last_offset_delta=header.last_offset_delta,
+        base_timestamp=base,
+        max_timestamp=newest,
+        producer_id=header.producer_id,
+        producer_epoch=header.producer_epoch,
+        base_sequence=header.base_sequence,
+        count=count,
+    )
+
+
+def _check_offset(walk: RecordWalk, header: BatchHeader) -> None:
+    if not 0 <= walk.offset_delta <= header.last_offset_delta:
+        raise CorruptMessageError(f"a record has the offset delta {walk.offset_delta}")
+
+
+def _hash_aside(latest: OffsetMap, walk: RecordWalk, body: memoryview) -> Steps[tuple[int, int]]:
+    return aside(partial(latest.hash.hash_long, body[walk.key_at : walk.key_at + walk.key_size]))

@@ -19,32 +19,19 @@ round may end inside a segment.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import closing
-from functools import partial
 
-from logeion.wire.batch import BatchHeader, read_header
-from logeion.wire.errors import StorageError
-
-from ..batches.bodies import UNREADABLE, check_count, with_body
 from ..config import LONG_MAX
 from ..disk import cleaner_checkpoint, gaps
 from ..disk.segment import Segment
-from ..disk.swap import finish_swap
 from ..formats import index as indexes
-from ..formats import names
 from ..log import Log
-from ..reading.lookup import read_batch
-from ..restart.snapshots import drop_merged
-from ..steps import Steps, Syncs, T
-from .compacted_batch import emptied, map_keys, rebuilt, thinned
+from ..steps import Steps, Syncs
 from .compacted_transactions import CompactedTransactions
-from .offset_map import KEY_BYTES, SPAN_MAX, OffsetMap
+from .offset_map import KEY_BYTES, OffsetMap
+from .passes import Cleaner, map_segments
 
-# Output is written in pieces of about this size.
-_PIECE = 1 << 20
-# Output is synced each time it has grown by this much, so that no single sync takes long.
-_SYNC_BYTES = 4 << 20
 # One swap replaces at most so many segments, because a swap is one step.
 _GROUP_MAX = 100
 # After this long without a write, an overdue active segment is closed without waiting for the next record.
@@ -97,14 +84,14 @@ def _rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[Non
         # The map must have room for any one batch, or no round would get past that batch.
         room = min(end - begin, max(keys, log.config.max_decoded_records))
         with closing(OffsetMap(begin, room)) as latest:
-            yield from _map(log, latest, transactions, end)
+            yield from map_segments(log, _between(log, begin, end), latest, transactions, end)
             segments = _between(log, 0, latest.end)
             stop = log.segment_files.end_of(segments[-1])
             yield Syncs()
             gaps.allow(log.store, stop, log.end_offset)
             yield None
             for group in _groups(log, segments):
-                cleaner = _Cleaner(log, group, latest, transactions, now_ms, stop)
+                cleaner = Cleaner(log, group, latest, transactions, now_ms, stop)
                 try:
                     yield from cleaner.run()
                     yield Syncs()
@@ -114,31 +101,6 @@ def _rounds(log: Log, begin: int, end: int, keys: int, now_ms: int) -> Steps[Non
                 yield None
         begin = latest.end
         cleaner_checkpoint.advance(log.store, begin)
-
-
-def _map(log: Log, latest: OffsetMap, transactions: CompactedTransactions, end: int) -> Steps[None]:
-    """Note the keys of whole batches up to ``end``, or until the map is full."""
-    for segment in _between(log, latest.base, end):
-        for position, header in segment.walk(0):
-            if header.last_offset >= latest.base and not header.is_control and not transactions.is_aborted(header):
-                keys = min(header.count, header.last_offset_delta + 1, log.config.max_decoded_records)
-                if keys > latest.room or header.next_offset - latest.base > SPAN_MAX:
-                    latest.end = header.base_offset
-                    return
-                yield from _decoded(log, read_batch(segment, position, header), header, partial(map_keys, latest))
-            yield None
-    latest.end = end
-
-
-def _decoded(
-    log: Log, batch: bytes, header: BatchHeader, use: Callable[[BatchHeader, memoryview], Steps[T]]
-) -> Steps[T | None]:
-    """What ``use`` makes of the records; None if they cannot be read. That is the producer's fault, and no damage."""
-    try:
-        check_count(header, log.config)
-        return (yield from with_body(batch, header, log.config, partial(use, header)))
-    except UNREADABLE:
-        return None
 
 
 def _between(log: Log, begin: int, end: int) -> list[Segment]:
@@ -227,153 +189,3 @@ def _groups(log: Log, segments: list[Segment]) -> Iterator[list[Segment]]:
         group.append(segment)
     if group:
         yield group
-
-
-class _Cleaner:
-    """Compacts one group of segments into one segment. The last group of the round ends at ``stop``."""
-
-    def __init__(
-        self,
-        log: Log,
-        group: list[Segment],
-        latest: OffsetMap,
-        transactions: CompactedTransactions,
-        now_ms: int,
-        stop: int,
-    ) -> None:
-        self._log = log
-        self._stop = stop
-        self._horizon = min(now_ms + log.config.delete_retention_ms, LONG_MAX)
-        self._group = group
-        self._latest = latest
-        self._now_ms = now_ms
-        self._store = log.store
-        self._name = names.stem(group[0].base)
-        self._builder = indexes.IndexBuilder(group[0].base, log.config.index_interval_bytes)
-        self._fd = -1
-        self._size = self._synced = 0
-        self._last_offset = group[0].base
-        self._pieces: list[bytes] = []
-        self._waiting = 0
-        self._changed = len(group) > 1 or group[0].abort_count is not None
-        self._transactions = transactions
-        self._last_dropped_marker = -1
-
-    def run(self) -> Steps[None]:
-        """Write the batches that are kept."""
-        self._fd = self._store.open_write(self._name + names.LOG + names.CLEANED, create=True, empty=True)
-        for segment in self._group:
-            for position, header in segment.walk(0):
-                kept = yield from self._keep(segment, position, header)
-                if kept is not None:
-                    self._add(kept)
-                if self._size - self._synced >= _SYNC_BYTES:
-                    yield Syncs()
-                    self._sync()
-                yield None
-        self._flush()
-        # The new segment takes the age of the old ones: without timestamps, retention goes by the last write.
-        self._store.files.set_modified_ms(self._fd, max(segment.modified_ms() for segment in self._group))
-
-    def _keep(self, segment: Segment, position: int, header: BatchHeader) -> Steps[bytes | None]:
-        """The batch to write: unchanged, with fewer records or with none; None drops the batch."""
-        batch = read_batch(segment, position, header)
-        kept: bytes | None = batch
-        if header.is_control:
-            kept = yield from self._keep_marker(batch, header)
-        else:
-            self._transactions.note(header)
-            if header.count and self._transactions.is_aborted(header):
-                kept = emptied(header)
-            elif header.count and self._latest.affects(header.base_offset, header.last_offset):
-                thin = partial(thinned, self._latest, self._has_expired(header), self._horizon)
-                kept = (yield from _decoded(self._log, batch, header, thin)) or batch
-            if kept and not read_header(kept).count and not self._is_last_of_producer(header):
-                kept = None
-        if kept is None and header.next_offset == self._stop:
-            # Only the round's last batch may tell a reader or a new replica where the log ends (KAFKA-17076).
-            kept = emptied(header)
-        self._changed |= kept != batch
-        return kept
-
-    def _keep_marker(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
-        """The control batch to write; None drops it."""
-        state = self._log.producers.get(header.producer_id)
-        # Only its markers tell a new replica the epoch of a producer that has no batch in that epoch.
-        fences = state is not None and not state.recent and state.epoch == header.producer_epoch
-        if not self._transactions.ends_any(header) and not fences and header.has_producer:
-            if header.delete_horizon_ms is None:
-                dated = partial(rebuilt, b"\1" * min(header.count, 1), self._horizon)
-                return (yield from _decoded(self._log, batch, header, dated)) or batch
-            is_last = header.next_offset == self._stop
-            if self._has_expired(header) and not is_last:
-                self._last_dropped_marker = header.base_offset
-                return None
-        return batch
-
-    def _has_expired(self, header: BatchHeader) -> bool:
-        """Whether the batch's tombstones or marker may go. A replica that missed a tombstone would keep the key."""
-        horizon = header.delete_horizon_ms
-        return horizon is not None and self._now_ms > horizon and not self._log.replica_is_behind
-
-    def _is_last_of_producer(self, header: BatchHeader) -> bool:
-        """Whether this is the producer's last batch.
-
-        The producer's next batch is checked against its sequence, also after a start without a snapshot.
-        """
-        if header.producer_id < 0:
-            return False
-        state = self._log.producers.get(header.producer_id)
-        return state is not None and bool(state.recent) and state.batches[-1].last_offset == header.last_offset
-
-    def _add(self, batch: bytes) -> None:
-        header = read_header(batch)
-        self._builder.add(header.last_offset, self._size + self._waiting, header.size, header.max_timestamp)
-        self._last_offset = header.last_offset
-        self._pieces.append(batch)
-        self._waiting += len(batch)
-        if self._waiting >= _PIECE:
-            self._flush()
-
-    def _flush(self) -> None:
-        if self._pieces:
-            name = self._name + names.LOG + names.CLEANED
-            self._size += self._store.write(self._fd, name, self._pieces, self._size)
-            self._pieces, self._waiting = [], 0
-
-    def _sync(self) -> None:
-        self._store.sync(self._fd, self._name + names.LOG + names.CLEANED)
-        self._synced = self._size
-
-    def swap(self) -> None:
-        """Put the result in place of the group, unless nothing changed."""
-        if not self._changed:
-            return
-        store, log = self._store, self._log
-        self._sync()
-        self._builder.finish()
-        # A replay from an older snapshot would never find the end of a transaction that was open then.
-        log.snapshots.drop_through(self._last_dropped_marker)
-        for suffix, data in ((names.INDEX, self._builder.offsets), (names.TIME_INDEX, self._builder.times)):
-            store.replace(self._name + suffix + names.SWAP, bytes(data), durable=True)
-        store.rename(self._name + names.LOG + names.CLEANED, self._name + names.LOG + names.SWAP)
-        store.sync_names()
-        try:
-            finish_swap(store, self._group[0].base, self._last_offset)
-        except StorageError as error:
-            # The swap is decided but not finished: the files no longer match the memory. The next start finishes it.
-            log.durability.fail(error)
-            raise
-        new = Segment(store, self._group[0].base, size=self._size)
-        new.take_index(self._builder)
-        # ``finish_swap`` removes old segments only up to the last offset kept. Later ones have no record left.
-        log.segment_files.replace(self._group, new)
-        log.watermark.forget_positions()
-        drop_merged(store, log.snapshots.offsets, log.segments)
-
-    def discard(self) -> None:
-        """Close and remove an unfinished output file."""
-        if self._fd >= 0:
-            self._store.files.close(self._fd)
-            self._fd = -1
-        self._store.unlink(self._name + names.LOG + names.CLEANED)
