@@ -19,6 +19,7 @@ from ..component import Component
 from ..rules.offsets_topic import OFFSETS_TOPIC
 from ..rules.transactions_topic import TRANSACTIONS_TOPIC
 from ..runtime.loop.pacer import Line, Pacer
+from .compaction_backlog import CompactionBacklog
 from .disk_jobs import DiskJobs
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -31,8 +32,11 @@ MORE_ROOM, NO_ROOM_S = 1.25, 3600.0
 # A new coordinator reads its whole log, and compaction skips the active segment. So in these topics that segment is
 # closed once it has this many bytes, and more than all closed segments together.
 REPLAYED_TOPICS, REPLAYED_BYTES = (OFFSETS_TOPIC, TRANSACTIONS_TOPIC), 1024 * 1024
-# The time until such a segment is closed at a start, and from then until its compaction.
+# The time until such a segment is closed at a start, and from then until its compaction. A compaction that is behind
+# also waits only this long for its next check.
 SOON_S = 1.0
+# How often the backlog is measured while a compaction is under way.
+MEASURE_S = 0.5
 
 
 class Compaction(Component):
@@ -73,6 +77,18 @@ class Compaction(Component):
         self._fatal = fatal
         self._line: Line | None = None
         self._timer: asyncio.TimerHandle | None = None
+        self._backlog = CompactionBacklog()
+        self._measure_timer: asyncio.TimerHandle | None = None
+
+    @property
+    def warning(self) -> str:
+        """What health says about this log; empty while compaction keeps up."""
+        if not self._backlog.cannot_keep_up or not self._log.config.compact:
+            return ""
+        return (
+            f"compaction of {self._name} cannot keep up: the log grows faster than it is compacted. "
+            "Limit its producers with a quota, or spread the compacted partitions over more workers or nodes"
+        )
 
     @property
     def busy(self) -> bool:
@@ -82,7 +98,7 @@ class Compaction(Component):
     def arm(self) -> None:
         """Schedule the next compaction of a compacted log, unless the log rests or one is under way or due."""
         if self._log.config.compact and not self._log.resting and self._line is None and self._timer is None:
-            self._timer = self.after(SOON_S if self._soon else CHECK_S, self.begin)
+            self._timer = self.after(SOON_S if self._soon or self._backlog.urgency else CHECK_S, self.begin)
             self._soon = False
 
     def begin(self) -> None:
@@ -101,18 +117,41 @@ class Compaction(Component):
                 self._soon = True
             # A check that finds no work must not keep the log from resting.
             if self._log.failed is not None or (self._may_fit() and is_due(self._log, self._now_ms())):
+                self._backlog.on_due(self._log.size, self.loop.time())
+                self._measure_backlog(self._log.active.base, self._log.active.size)
                 with Claim("a map of keys") as claim:
                     yield claim
                     steps = compaction(self._log, self._now_ms(), map_bytes=self._map_bytes)
                     yield from self._until_disk_full(self._off_loop(steps))
+            else:
+                self._backlog.on_idle()
         except StorageError as error:
             log.warning("compaction of %s: %s", self._name, error)
             if self._log.failed is not None or isinstance(error, DamageError):
                 self._fatal(error)
+        self._stop_measuring()
         self._line = None
         if self._log.unsynced and self._log.failed is None:
             self._sync()
         self.arm()
+
+    def _measure_backlog(self, base: int, size: int) -> None:
+        """``base`` and ``size`` are those of the active segment at the last measurement."""
+        of, warned = self._log, self._backlog.cannot_keep_up
+        appended = sum(of.segments[later].size for later in of.segments.irange(base)) - size
+        self._backlog.on_measured(max(appended, 0), self.loop.time())
+        if self.warning and not warned:
+            log.warning("%s", self.warning)
+        if self._line is not None:
+            self.pacer.set_urgency(self._line, self._backlog.urgency)
+        self._measure_timer = self.after(MEASURE_S, self._measure_backlog, of.active.base, of.active.size)
+
+    def _stop_measuring(self) -> None:
+        if self._measure_timer is not None:
+            self._measure_timer.cancel()
+            self._measure_timer = None
+        if self._line is not None:
+            self.pacer.set_urgency(self._line, 0.0)
 
     def _off_loop(self, steps: Steps[None]) -> Steps[None]:
         """The same steps, with a disk job for each one that syncs."""
@@ -163,6 +202,8 @@ class Compaction(Component):
 
     def close(self) -> None:
         """Give up the compaction that is under way; the files that it has written are removed."""
+        self._stop_measuring()
+        self._backlog.on_idle()
         if self._timer is not None:
             self._timer.cancel()
         if self._line is not None:

@@ -97,7 +97,7 @@ def _find_timestamps(
 
 
 def _collect_warnings(residents: Collection[Resident]) -> list[str]:
-    """The stalled retentions of leaders, and the warnings of group indexes. A log at rest has its last check's."""
+    """The warnings of leaders' retention, of compaction and of group indexes. A log at rest has its last check's."""
     stalls = []
     for resident, shell in _leaders(residents):
         if (serving := shell.serving) is not None:
@@ -108,7 +108,17 @@ def _collect_warnings(residents: Collection[Resident]) -> list[str]:
     if len(stalls) > NAMED_MAX:
         stalls[NAMED_MAX:] = [f"future timestamps stall the retention of more partitions: {len(stalls) - NAMED_MAX:,}"]
     surveys = (resident.shell.index.survey for resident in residents if isinstance(resident.shell, IndexShell))
-    return stalls + [survey.warning for survey in surveys if survey.warning]
+    return stalls + _collect_backlogs(residents) + [survey.warning for survey in surveys if survey.warning]
+
+
+def _collect_backlogs(residents: Collection[Resident]) -> list[str]:
+    """The compactions that cannot keep up. Each replica compacts its own log, so followers count too."""
+    shells = (resident.shell for resident in residents if not resident.ending)
+    services = (shell.serving for shell in shells if isinstance(shell, LogShell) and shell.serves)
+    found = [warning for service in services if service and (warning := service.upkeep.compaction.warning)]
+    if len(found) > NAMED_MAX:
+        found[NAMED_MAX:] = [f"compaction cannot keep up in more replicas: {len(found) - NAMED_MAX:,}"]
+    return found
 
 
 def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:

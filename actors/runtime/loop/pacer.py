@@ -24,6 +24,8 @@ from .disk_queue import DiskQueue
 TURN_S = 0.002
 # If the loop had more than ``IDLE_S`` of other work after a turn, background work pauses.
 IDLE_S, PAUSE_S = 0.0001, 0.003
+# At full urgency, background work does not pause, and its turn is longer by this factor.
+URGENT_FACTOR = 4
 # One thread may be busy with a large batch for seconds.
 THREADS = 2
 # See ``Line.keep_up``.
@@ -45,6 +47,19 @@ class Pacer:
         self._spent = 0.0
         self._planned = False
         self._pause: asyncio.TimerHandle | None = None
+        self._urgencies: dict[Line, float] = {}
+
+    @property
+    def urgency(self) -> float:
+        """The highest urgency of a line. It counts for all background work, whose claim that line may wait for."""
+        return max((urgency for line, urgency in self._urgencies.items() if not line.halted), default=0.0)
+
+    def set_urgency(self, line: Line, urgency: float) -> None:
+        """From 0 to 1: how far this background line is behind. Pauses shrink with it, and turns grow."""
+        if urgency:
+            self._urgencies[line] = urgency
+        else:
+            self._urgencies.pop(line, None)
 
     def begin(self, line: Line) -> None:
         """Let new work run at once, as far as the budget goes."""
@@ -93,7 +108,7 @@ class Pacer:
     def _run_or_pause(self, since: float) -> None:
         self._spent = 0.0
         if self._ready and self._loop.time() - since > IDLE_S and all(line.background for line in self._ready):
-            self._pause = self._loop.call_later(PAUSE_S, self._turn)
+            self._pause = self._loop.call_later(PAUSE_S * (1 - self.urgency), self._turn)
         else:
             self._turn()
 
@@ -101,7 +116,8 @@ class Pacer:
         self._pause, until = None, self._loop.time() + self.turn_s
         while self._ready:
             line = self._ready.popleft()
-            run_as(line.loop, line.advance, until)
+            extra_s = self.turn_s * (URGENT_FACTOR - 1) * self.urgency if line.background else 0.0
+            run_as(line.loop, line.advance, until + extra_s)
             if self._loop.time() >= until:
                 break
         self._planned = False
@@ -168,6 +184,7 @@ class Line:
         """Give up all jobs, for good. Their ``finally`` blocks run."""
         self.closed = True
         self._jobs.clear()
+        self._pacer.set_urgency(self, 0.0)
         self._pacer.pass_on()
 
     def advance(self, until: float) -> None:

@@ -7,12 +7,13 @@ import threading
 import time
 from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from logeion.actors.messages import Hello
 from logeion.actors.runtime.loop.actor_loop import ActorLoop
-from logeion.actors.runtime.loop.pacer import BEHIND_MAX, TURN_S, Line
+from logeion.actors.runtime.loop.pacer import BEHIND_MAX, TURN_S, Line, Pacer
 from logeion.actors.runtime.system import System
 from logeion.log.steps import Claim, Steps, aside
 from tests.actors.partition.test_leader import running
@@ -99,3 +100,32 @@ async def test_a_line_that_cannot_refuse_keeps_its_limit_and_its_order(tmp_path:
         line.keep_up(aside(partial(done.append, number), long=False))
     assert line.jobs == BEHIND_MAX
     assert await line.run(aside(done.copy, long=False)) == [*range(BEHIND_MAX + 5)]
+
+
+@pytest.mark.parametrize(("urgency", "share"), [(0, 2 / 6), (0.5, 5 / 7.5), (1, 8 / 9)])
+def test_urgent_background_work_gets_more_of_a_busy_loop(urgency: float, share: float) -> None:
+    now = worked = 0.0
+    calls = []
+
+    def plan(delay_s: float, *call: object) -> None:
+        calls.append((delay_s, partial(*call)))
+
+    def job() -> Steps[None]:
+        nonlocal now, worked
+        while True:
+            now, worked = now + 1e-5, worked + 1e-5
+            yield None
+
+    # Clients take half a millisecond of each iteration.
+    loop = SimpleNamespace(time=lambda: now, call_soon=partial(plan, 0.0005), call_later=plan)
+    pacer = Pacer(loop, print)
+    line = Line(pacer, loop, background=True)
+    pacer.set_urgency(line, urgency)
+    line.add(job())
+    while now < 0.3:
+        delay_s, call = calls.pop()
+        now += delay_s
+        call()
+    assert worked / now == pytest.approx(share, abs=0.02)
+    line.close()
+    assert not pacer.urgency
