@@ -9,17 +9,17 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from logeion.wire.batch import BatchHeader, read_header
+from logeion.wire.batch import HEADER_SIZE, BatchHeader, read_header
 from logeion.wire.errors import StorageError
 
-from ..batches.bodies import UNREADABLE, check_count, with_body
+from ..batches.bodies import UNREADABLE, with_body
 from ..config import LONG_MAX
 from ..disk.segment import Segment
 from ..disk.swap import finish_swap
 from ..formats import index as indexes
 from ..formats import names
 from ..log import Log
-from ..reading.lookup import read_batch
+from ..reading.lookup import check_batch
 from ..restart.snapshots import drop_merged
 from ..steps import Steps, Syncs, T
 from .compacted_batch import emptied, map_keys, rebuilt, thinned
@@ -30,6 +30,27 @@ from .offset_map import SPAN_MAX, OffsetMap
 _PIECE: Final = 1 << 20
 # Output is synced each time it has grown by this much, so that no single sync takes long.
 _SYNC_BYTES: Final = 4 << 20
+# Small batches are read together, in pieces of this size.
+_READ_BYTES: Final = 128 * 1024
+
+
+class _BatchReader:
+    """Reads the batches of a closed segment in ascending order. Each read of such a segment opens its file."""
+
+    def __init__(self, segment: Segment) -> None:
+        self._segment = segment
+        self._piece = b""
+        self._piece_at = 0
+
+    def read(self, position: int, header: BatchHeader) -> bytes:
+        """Raises ``StorageError``, also if the CRC is wrong."""
+        segment = self._segment
+        if position + header.size > self._piece_at + len(self._piece):
+            self._piece = segment.read(position, max(header.size, min(_READ_BYTES, segment.size - position)))
+            self._piece_at = position
+        batch = self._piece[position - self._piece_at : position - self._piece_at + header.size]
+        check_batch(segment, position, header, batch)
+        return batch
 
 
 def map_segments(
@@ -37,12 +58,13 @@ def map_segments(
 ) -> Steps[None]:
     """Note the keys of whole batches up to ``end``, or until the map is full."""
     for segment in segments:
+        reader = _BatchReader(segment)
         for position, header in segment.walk(0):
             if header.last_offset >= latest.base and not header.is_control and not transactions.is_aborted(header):
                 if _count_readable(log, header) > latest.room or header.next_offset - latest.base > SPAN_MAX:
                     latest.end = header.base_offset
                     return
-                yield from _decoded(log, read_batch(segment, position, header), header, partial(map_keys, latest))
+                yield from _decoded(log, reader.read(position, header), header, partial(map_keys, latest))
             yield None
     latest.end = end
 
@@ -56,8 +78,11 @@ def _decoded(
     log: Log, batch: bytes, header: BatchHeader, use: Callable[[BatchHeader, memoryview], Steps[T]]
 ) -> Steps[T | None]:
     """What ``use`` makes of the records; None if they cannot be read. That is the producer's fault, and no damage."""
+    if header.count > _count_readable(log, header):
+        return None
     try:
-        check_count(header, log.config)
+        if not header.codec:
+            return (yield from use(header, memoryview(batch)[HEADER_SIZE:]))
         return (yield from with_body(batch, header, log.config, partial(use, header)))
     except UNREADABLE:
         return None
@@ -97,8 +122,9 @@ class Cleaner:
         """Write the batches that are kept."""
         self._fd = self._store.open_write(self._name + names.LOG + names.CLEANED, create=True, empty=True)
         for segment in self._group:
+            reader = _BatchReader(segment)
             for position, header in segment.walk(0):
-                kept = yield from self._keep(segment, position, header)
+                kept = yield from self._keep(reader.read(position, header), header)
                 if kept is not None:
                     self._add(kept)
                 if self._size - self._synced >= _SYNC_BYTES:
@@ -109,9 +135,8 @@ class Cleaner:
         # The new segment takes the age of the old ones: without timestamps, retention goes by the last write.
         self._store.files.set_modified_ms(self._fd, max(segment.modified_ms() for segment in self._group))
 
-    def _keep(self, segment: Segment, position: int, header: BatchHeader) -> Steps[bytes | None]:
+    def _keep(self, batch: bytes, header: BatchHeader) -> Steps[bytes | None]:
         """The batch to write: unchanged, with fewer records or with none; None drops the batch."""
-        batch = read_batch(segment, position, header)
         kept: bytes | None = batch
         if header.is_control:
             kept = yield from self._keep_marker(batch, header)

@@ -151,9 +151,14 @@ def _in_body(log: Log, header: BatchHeader, timestamp: int, body: memoryview) ->
 def read_batch(segment: Segment, position: int, header: BatchHeader) -> bytes:
     """One whole batch. Raises ``StorageError``, also if the CRC is wrong."""
     data = segment.read(position, header.size)
+    check_batch(segment, position, header, data)
+    return data
+
+
+def check_batch(segment: Segment, position: int, header: BatchHeader, data: bytes) -> None:
+    """Raise ``DamageError`` if the CRC of this stored batch is wrong."""
     try:
         verify_crc(data, header)
     except CorruptMessageError as error:
         path = segment.store.path(segment.name + LOG)
         raise DamageError(f"{path} is damaged at byte {position}: {error}", path) from error
-    return data
