@@ -105,6 +105,8 @@ FIGURES = [
     *(Figure("cloud-disk", name, load=CLOUD_LOAD) for name in ("IOPS", "p50 ms", "p99 ms", "CPU µs a record")),
     Figure("cloud-disk", "MiB", "memory, MiB", CLOUD_LOAD),
     *(Figure("batches", f"{what} {unit}") for what in ("produce", "consume") for unit in ("MB/s", "CPU-s/GB")),
+    Figure("compaction", "produce µs", "producing to a compacted topic: CPU µs a record"),
+    Figure("compaction", "compaction µs", "compaction of {records:,} records: CPU µs a record"),
     *(figure for figure in HEADLINE if figure.step in ("start", "failover")),
     Figure("partitions", "created s", "creation of {partitions:,} partitions, s"),
     Figure("partitions", "MiB", "idle: memory, MiB"),

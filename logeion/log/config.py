@@ -688,7 +688,7 @@ class LogConfig(msgspec.Struct, frozen=True, kw_only=True):
     max_decompressed_bytes: int = 64 * 1_048_576
     # Compaction takes memory for each record of a batch, so a batch is limited in records and in bytes.
     max_decoded_records: int = 500_000
-    # The keys of one round of a compaction. Their map takes 122 MiB.
+    # The keys of one round of a compaction. Their map takes up to 134 MiB.
     compaction_keys: int = 6_000_000
 
     def compression_level(self) -> int | None:
