@@ -14,6 +14,7 @@ from logeion.wire.errors import StorageError
 from ..coordinator.index_actor import IndexShell
 from ..messages import DescribeLogs, LogEnds, LogsDescribed
 from ..partition.actor import PartitionShell
+from ..rules.topic_names import INTERNAL_TOPICS
 from ..runtime.process.usage import usage
 from ..runtime.resident import Resident
 from ..storage.room import Room
@@ -32,8 +33,8 @@ def described(
     if asked.warnings:
         return LogsDescribed(logs=[], warnings=_collect_warnings(residents))
     if asked.clients:
-        disk_full = _is_disk_full(residents)
-        return LogsDescribed(logs=[], able=[] if disk_full else list(_able(residents)), disk_full=disk_full)
+        disk_full, exhausted = _check_room(residents)
+        return LogsDescribed(logs=[], able=[] if exhausted else list(_able(residents, disk_full)), disk_full=disk_full)
     if asked.times_of:
         return LogsDescribed(logs=[], timestamps=list(_find_timestamps(residents, asked.times_of)))
     if asked.topics is not None:
@@ -72,11 +73,12 @@ def _leaders(residents: Collection[Resident]) -> Iterator[tuple[Resident, Partit
             yield resident, shell
 
 
-def _is_disk_full(residents: Collection[Resident]) -> bool:
-    """All logs are on one disk, so the room is measured once."""
+def _check_room(residents: Collection[Resident]) -> tuple[bool, bool]:
+    """Whether producers are refused, and whether internal topics are. All logs share a disk, so it is measured once."""
     for resident, shell in _leaders(residents):
-        return Room(resident.system, shell.spec.data_dir).measure().is_short
-    return False
+        room = Room(resident.system, shell.spec.data_dir).measure()
+        return room.is_short, room.is_exhausted
+    return False, False
 
 
 def _find_timestamps(
@@ -121,12 +123,12 @@ def _collect_backlogs(residents: Collection[Resident]) -> list[str]:
     return found
 
 
-def _able(residents: Collection[Resident]) -> Iterator[tuple[str, int]]:
+def _able(residents: Collection[Resident], only_internal: bool) -> Iterator[tuple[str, int]]:
     """The partitions whose leaders could take records, if the disk has room."""
     for resident, shell in _leaders(residents):
         spec = shell.spec
         hangs = shell.serving is not None and (shell.serving.syncer.overdue or shell.serving.upkeep.jobs.overdue)
-        if not hangs and not resident.loop.work().paused:
+        if not hangs and not resident.loop.work().paused and (not only_internal or spec.topic in INTERNAL_TOPICS):
             yield spec.topic_id, spec.partition
 
 

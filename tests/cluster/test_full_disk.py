@@ -11,6 +11,7 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
+import httpx
 import pytest
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, OffsetSpec
@@ -128,9 +129,10 @@ def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_pat
 
         def find_stalled() -> list[str]:
             rows = json.loads(run_logeion("cluster", "health", "-o", "json", "-b", broker.bootstrap).stdout)["stalled"]
+            rows += httpx.get(f"http://{broker.admin}/api/overview", timeout=WAIT_S).json()["stalled"]["rows"]
             return [row["topic"] for row in rows]
 
-        until(lambda: find_stalled() == ["logs"], WAIT_S, find_stalled)
+        until(lambda: find_stalled() == ["logs"] * 2, WAIT_S, find_stalled)
         clients.delete_records("logs")
         clients.send("logs", 1)
         assert clients.outcomes == list(range(401))
