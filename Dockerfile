@@ -10,16 +10,18 @@ RUN python3 -m venv /opt/logeion && LOGEION_BUILD=compiled /opt/logeion/bin/pip 
 FROM ${BASE}
 COPY --from=build /opt/logeion /opt/logeion
 # A new volume gets the owner and mode of its mount point. An arbitrary uid has group 0.
-RUN useradd --uid 9092 --user-group --home-dir /var/lib/logeion logeion \
+# The volumes of Kafka's images belong to that group, so our user is in it too.
+RUN useradd --uid 9092 --user-group --groups 0 --home-dir /var/lib/logeion logeion \
     && install -d -o logeion -g logeion -m 700 /run/logeion \
-    && install -d -o logeion -g 0 -m 770 /var/lib/logeion /var/lib/kafka/data \
+    && install -d -o logeion -g 0 -m 770 /var/lib/logeion /var/lib/kafka /var/lib/kafka/data \
+        /bitnami /bitnami/kafka /bitnami/kafka/data /tmp/kraft-combined-logs /tmp/kafka-logs \
     && ln -s /opt/logeion/bin/logeion /usr/local/bin/logeion
-USER 9092:9092
+USER 9092
 VOLUME /var/lib/logeion
 EXPOSE 9092 9645
 HEALTHCHECK --interval=10s --start-period=60s \
     CMD ["/opt/logeion/bin/python", "-m", "logeion.console.probe", "/var/lib/logeion", "http://127.0.0.1:9644"]
 ENTRYPOINT ["logeion"]
-# The defaults are in actors/settings/container.py. As flags or variables, they would override the user's settings.
+# The defaults are in actors/tree/image_settings.py. As flags or variables, they would override the user's settings.
 ENV LOGEION_IMAGE_VOLUME=/var/lib/logeion
 CMD ["up", "--image-command"]

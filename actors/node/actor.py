@@ -31,6 +31,7 @@ from ..runtime.output.log_limit import LogLimit
 from ..runtime.shell import Shell
 from ..settings import log_levels
 from ..settings.addresses import advertised, parse_address
+from ..settings.container import list_security_warnings
 from ..settings.resources import LOGGER
 from ..storage import identity
 from .chaos.injector import Injector
@@ -470,7 +471,8 @@ class NodeShell(Shell):
             self._certificates.warnings(), self.monitor.offsets.processes("worker", m.DescribeLogs(warnings=True))
         )
         of_workers = [text for answer in workers.values() for text in answer.warnings]
-        return m.LimitsDescribed(warnings=self._blocking_limits.warnings(self.loop.time()) + certificates + of_workers)
+        of_node = list_security_warnings(self.config) + self._blocking_limits.warnings(self.loop.time())
+        return m.LimitsDescribed(warnings=of_node + certificates + of_workers)
 
     @handles(m.ErrorLogged)
     def _error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:

@@ -35,6 +35,7 @@ class Loaded(msgspec.Struct, frozen=True):
     config: Config
     origins: dict[str, str]
     warnings: list[str] = []
+    obeys_kafka: bool = False  # whether the container image applies Kafka's variables
 
 
 def load(

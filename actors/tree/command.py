@@ -43,9 +43,11 @@ from ..runtime.shell import FAILURE, shell_class
 from ..runtime.specs import ActorSpec
 from ..settings.addresses import advertised
 from ..settings.config import Config
+from ..settings.loading import Loaded
 from . import generation
 from .claim import Claim, StartError, check_hard_links, check_usable, claim, clear_run, erase
 from .hang_detector import DISK_MAX_S
+from .image_settings import mark_directory
 from .options import Options, check_cluster, check_guarded, check_kind, check_tie, held_by, located, settings
 from .ports import Ports
 from .reloading import can_reload, reload
@@ -82,7 +84,7 @@ def run(
     stdio.install()
     try:
         check_tie(options.tied_to_fd)
-        config, directory, warnings = _checked_settings(options, defaults)
+        config, directory, loaded = _checked_settings(options, defaults)
         held = claim(directory, options.fresh)
         check_hard_links(directory)
         # Imported only now, so that errors in the arguments are reported without delay.
@@ -96,11 +98,13 @@ def run(
             erase(directory)
         inspect(directory, config.node.id)
         generation.check(directory, config.cluster.generation)
+        if loaded.obeys_kafka:
+            mark_directory(directory)
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
     set_up_logging(config.log, f"command/{config.node.id}")
     logging.getLogger("Thespian").setLevel(logging.WARNING)
-    for warning in warnings:
+    for warning in loaded.warnings:
         log.warning("%s", warning)
     announced = False
 
@@ -126,7 +130,7 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
     from .peer_check import check_peers
 
     try:
-        config, directory, warnings = _checked_settings(options, defaults)
+        config, directory, loaded = _checked_settings(options, defaults)
         if found := flaws(config):
             raise StartError(". Also, ".join(found), "replace the certificate; `logeion generate certs` makes one")
         node_runs = check_usable(directory)
@@ -139,7 +143,7 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
             generation.check(directory, config.cluster.generation)
         if config.tiering.on:
             check_store(config.tiering)
-        warnings += [*doubts(config), *check_peers(config, directory, node_runs=node_runs)]
+        warnings = [*loaded.warnings, *doubts(config), *check_peers(config, directory, node_runs=node_runs)]
     except (ConfigError, StartError) as error:
         return complain(error, config_file=options.config_file)
     for warning in warnings:
@@ -150,8 +154,8 @@ def check(options: Options, defaults: Mapping[str, object]) -> int:
     return 0
 
 
-def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -> tuple[Config, Path, list[str]]:
-    """The settings, the data directory, and warnings. Raises ``ConfigError`` and ``StartError``."""
+def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -> tuple[Config, Path, Loaded]:
+    """The settings, the data directory, and what was loaded. Raises ``ConfigError`` and ``StartError``."""
     loaded = settings(options, defaults)
     config, directory = located(loaded.config)
     if config.cluster.voters and loaded.origins["node.id"] == "default":
@@ -163,7 +167,7 @@ def _checked_settings(options: Options, defaults: Mapping[str, object] | None) -
     if options.guarded:
         check_guarded(config)
     check_kind(options, directory, 1, held_by(directory))
-    return config, directory, loaded.warnings
+    return config, directory, loaded
 
 
 def complain(error: Exception, say: Callable[[str, str], int] | None = None, config_file: Path | None = None) -> int:

@@ -14,9 +14,9 @@ from logeion.wire.errors import ConfigError
 
 from ..settings.addresses import is_any
 from ..settings.config import Config
-from ..settings.container import load_with_image
 from ..settings.loading import Loaded
 from .claim import META, NODES, StartError, unusable
+from .image_settings import load_with_image
 from .secured import check_hosts
 
 
@@ -76,7 +76,7 @@ def flags(options: Options) -> dict[str, object]:
     }
 
 
-def settings(options: Options, defaults: Mapping[str, object] | None = None) -> Loaded:
+def settings(options: Options, defaults: Mapping[str, object] | None = None, nodes: int = 1) -> Loaded:
     """The settings in force with these flags, this process's environment and the file. Raises ``StartError``."""
     defaults = {"chaos.enabled": not options.guarded, **(defaults or {})}
     if options.default_advertise:
@@ -89,6 +89,7 @@ def settings(options: Options, defaults: Mapping[str, object] | None = None) -> 
             defaults,
             image_command=options.image_command,
             opens_listener=not options.guarded,
+            nodes=nodes,
         )
     except ConfigError as error:
         raise StartError(str(error), "correct this error; `logeion config show` then lists all settings") from error

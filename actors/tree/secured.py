@@ -14,6 +14,7 @@ from ..lanes.cluster_port import load_secret
 from ..lanes.tls import cluster_context, http_context, lacks_name, registry_context
 from ..settings.addresses import is_any, parse_address
 from ..settings.config import Config
+from ..settings.container import list_security_warnings
 from ..settings.listeners import Listener, SecurityProtocol
 
 
@@ -75,6 +76,7 @@ def check_hosts(config: Config) -> None:
 
 def doubts(config: Config) -> Iterator[str]:
     """Warnings about checked settings that work, but are probably a mistake."""
+    yield from list_security_warnings(config)
     listeners = config.listeners.all()
     if config.sasl.jwks_url or config.sasl.jwks_file:
         if not config.sasl.issuer:

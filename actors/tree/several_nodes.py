@@ -76,7 +76,7 @@ def run(options: Options, count: int, announce: Announce, *, restart: bool = Tru
     stdio.install()
     try:
         check_tie(options.tied_to_fd)
-        loaded = settings(options)
+        loaded = settings(options, nodes=count)
         base, directory = located(loaded.config)
         check_kind(options, directory, count, held_by(directory))
         held = claim(directory, options.fresh, NODES)

@@ -6,9 +6,12 @@ A node notes the address of its admin HTTP in its data directory. ``URL`` is ask
 from __future__ import annotations
 
 import contextlib
+import glob
 import os
 import sys
 from pathlib import Path
+
+from logeion.volumes import KAFKA_DIRS, SUBFOLDER, read_log_dirs
 
 from . import http_client
 
@@ -31,10 +34,7 @@ def trouble(data_dir: str, otherwise: str = "") -> str:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
     try:
-        notes = list(root.glob(NOTE)) or list(root.glob(f"*/{NOTE}"))
-        # The image ignores the variable while its own volume holds the data.
-        notes = notes or list(Path(data_dir).glob(NOTE))
-        for url in [note.read_text() or otherwise for note in notes] or [otherwise]:
+        for url in [note.read_text() or otherwise for note in _find_notes(root, Path(data_dir))] or [otherwise]:
             if not url:
                 return f"no node has become ready in {root}"
             scheme, _, address = url.partition("://")
@@ -44,6 +44,17 @@ def trouble(data_dir: str, otherwise: str = "") -> str:
     except OSError as error:
         return f"the node in {root} does not answer: {error}"
     return ""
+
+
+def _find_notes(root: Path, volume: Path) -> list[Path]:
+    """The image may keep its data in its own volume despite the variable, or in a volume of Kafka's."""
+    places = [(root, NOTE), (root, f"*/{NOTE}"), (volume, NOTE)]
+    places += [(Path(folder, SUBFOLDER), NOTE) for folder in (*read_log_dirs(os.environ), *KAFKA_DIRS)]
+    for folder, pattern in places:
+        # Unlike Path.glob, this skips every folder that it may not read.
+        if names := glob.glob(pattern, root_dir=folder):
+            return [folder / name for name in names]
+    return []
 
 
 if __name__ == "__main__":

@@ -17,13 +17,13 @@ from pathlib import Path
 from typing import Any
 
 from logeion.actors.settings.hints import ignored_variables
+from logeion.actors.settings.translation import translated
 from logeion.console import http_client, tokens
 from logeion.launcher import Launcher, await_end, spawn
 from logeion.wire.errors import LogeionError
 
 from .faults import Control, Faults
 from .kafka import CLIENT_ID, Kafka
-from .settings import translated
 
 log: logging.Logger = logging.getLogger("logeion.testing")
 

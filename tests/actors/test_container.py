@@ -16,7 +16,9 @@ from logeion.actors.settings.addresses import advertised
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.container import VOLUME
 from logeion.actors.storage import identity
-from logeion.actors.tree import command, options
+from logeion.actors.tree import command, image_directory, options
+from logeion.actors.tree.image_settings import mark_directory
+from logeion.actors.tree.secured import doubts
 from logeion.cli.node.up import up
 from logeion.console import probe
 from logeion.wire.errors import ConfigError
@@ -122,7 +124,10 @@ def test_an_empty_variable_leaves_the_data_in_the_images_volume(start, volume):
 
 @pytest.mark.parametrize("mount", ["/var/lib/kafka/data", "/bitnami", "/logs"])
 def test_a_volume_of_kafka_gets_a_warning_while_it_is_unused(start, mount):
-    for variables, count in (({}, 1), ({"LOGEION_NODE__DATA_DIR": f"{mount}/logeion"}, 0)):
+    for variables, count in (
+        ({"LOGEION_NODE__DATA_DIR": "data"}, 1),
+        ({"LOGEION_NODE__DATA_DIR": f"{mount}/logeion"}, 0),
+    ):
         warnings = start(OWN, writable=True, mounts=[mount], KAFKA_LOG_DIRS="/logs/a,/logs/b", **variables).warnings
         assert sum(f"volume at {mount} is not used" in warning for warning in warnings) == count
 
@@ -146,3 +151,133 @@ def test_the_health_check_finds_the_node_that_has_stayed_in_the_images_volume(vo
     monkeypatch.setenv("LOGEION_NODE__DATA_DIR", str(volume / "empty"))
     monkeypatch.setattr(probe.http_client, "request", lambda *arguments, tls: SimpleNamespace(status=200))
     assert probe.trouble(str(volume)) == ""
+
+
+def test_the_health_check_finds_the_node_in_kafkas_volume(volume, tmp_path, monkeypatch):
+    (tmp_path / "logeion/run").mkdir(parents=True)
+    probe.note_address(tmp_path / "logeion", "http://127.0.0.1:1")
+    monkeypatch.setenv("KAFKA_LOG_DIRS", str(tmp_path))
+    monkeypatch.setattr(probe.http_client, "request", lambda *arguments, tls: SimpleNamespace(status=200))
+    assert probe.trouble(str(volume)) == ""
+
+
+@pytest.mark.parametrize(("text", "bound"), [("", "0.0.0.0"), ("ü..a", "0.0.0.0"), ("127.0.0.1", "127.0.0.1")])
+def test_an_unusable_bind_address_gets_only_a_warning(start, text, bound):
+    loaded = start(OWN, LOGEION_LISTENERS__BIND=text)
+    assert loaded.config.listeners.bind == [bound] and bool(loaded.warnings) == (text != bound)
+
+
+@pytest.mark.parametrize(("name", "ours", "kept"), [("a", False, False), ("a", True, True), ("logeion", False, True)])
+def test_an_unreadable_directory_is_kept_if_its_owner_or_name_is_ours(start, volume, monkeypatch, name, ours, kept):
+    def refuse(*arguments):
+        raise PermissionError
+
+    os.mkdir(name)
+    monkeypatch.setattr(image_directory, "open", refuse, raising=False)
+    monkeypatch.setattr(image_directory, "IMAGE_UID", os.geteuid() if ours else -1)
+    assert start(OWN, LOGEION_NODE__DATA_DIR=name).config.node.data_dir == (name if kept else str(volume))
+
+
+SERVICE = {
+    "KAFKA_LISTENERS": "in://:19092, OUT://127.0.0.1:9092,QUORUM://:9093",
+    "KAFKA_ADVERTISED_LISTENERS": "IN://kafka:19092,OUT://localhost:1234",
+    "KAFKA_CONTROLLER_LISTENER_NAMES": "QUORUM",
+    "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "IN:PLAINTEXT,OUT:PLAINTEXT,QUORUM:SASL_SSL,SSL:SSL",
+    "KAFKA_LOG_RETENTION_HOURS": "2",
+}
+INSIDE, OUTSIDE, DEFAULT = "0.0.0.0 19092 kafka:19092", "127.0.0.1 9092 localhost:1234", "0.0.0.0 9092 127.0.0.1"
+
+
+def list_listeners(loaded):
+    return [f"{','.join(each.bind)} {each.port} {each.advertise}".strip() for each in loaded.config.listeners.all()]
+
+
+@pytest.mark.parametrize(
+    ("changes", "listeners"),
+    [
+        ({}, [OUTSIDE, INSIDE]),
+        ({"KAFKA_LISTENERS": ""}, [INSIDE, "0.0.0.0 1234 localhost:1234"]),
+        ({"KAFKA_CFG_LISTENERS": "PLAINTEXT://[::]:9094"}, ["0.0.0.0,:: 9094"]),
+        (
+            {"KAFKA_ADVERTISED_LISTENERS": "IN://:5", "HOSTNAME": "box"},
+            ["127.0.0.1 9092 127.0.0.1:9092", "0.0.0.0 19092 box:5"],
+        ),
+        ({"LOGEION_LISTENERS__ADVERTISE": "own"}, ["127.0.0.1 9092 own", INSIDE]),
+        ({"LOGEION_LISTENERS__PORT": "19092"}, [INSIDE, OUTSIDE]),
+        ({"LOGEION_LISTENERS__BIND": "127.0.0.1"}, [OUTSIDE, "127.0.0.1 19092 kafka:19092"]),
+    ],
+)
+def test_kafkas_listeners_apply_below_our_own_settings(start, changes, listeners):
+    assert list_listeners(start(OWN, **SERVICE | changes)) == listeners
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"LOGEION_LISTENERS__PROTOCOL": "SASL_PLAINTEXT"},
+        {"LOGEION_LISTENERS__MORE": "[]"},
+        {"LOGEION_LISTENERS__PORT": "9092", "KAFKA_LISTENERS": "IN://:19092"},
+        {"KAFKA_CONTROLLER_QUORUM_VOTERS": "1@a:9093,2@b:9093"},
+        {"KAFKA_ADVERTISED_LISTENERS": "IN://${HOST}:19092"},
+        *({"KAFKA_LISTENERS": text} for text in ("9092", "IN://:9644", "IN://ü..a:1", "I N://:1", "IN://:70000")),
+    ],
+)
+def test_listeners_that_cannot_apply_get_a_warning_and_open_nothing(start, changes):
+    loaded = start(OWN, **SERVICE | changes)
+    assert list_listeners(loaded) == [DEFAULT] and "Kafka's listeners" in loaded.warnings[0]
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP": "IN:PLAINTEXT,OUT:sasl_plaintext"},
+        {"KAFKA_LISTENERS": "IN://:19092,SASL_SSL://:9095"},
+        {"KAFKA_LISTENERS": "CLIENT://:9095", "KAFKA_CLIENT_PASSWORDS": "hunter2"},
+        {"KAFKA_CFG_AUTHORIZER_CLASS_NAME": "StandardAuthorizer"},
+    ],
+)
+def test_kafkas_security_opens_no_listener_and_is_a_warning_until_ours_replaces_it(start, monkeypatch, changes):
+    for name, text in (SERVICE | changes).items():
+        monkeypatch.setenv(name, text)
+    loaded = start(OWN)
+    [warning] = doubts(loaded.config)
+    assert list_listeners(loaded) == [DEFAULT] and "admits everybody at port 9092" in warning
+    assert "hunter2" not in f"{warning} {loaded.warnings}"
+    assert not list(doubts(start(OWN, LOGEION_LISTENERS__PROTOCOL="SASL_PLAINTEXT").config))
+
+
+def test_each_valid_topic_default_applies_below_our_own(start):
+    given = {
+        "KAFKA_CFG_AUTO_CREATE_TOPICS_ENABLE": "false",
+        "KAFKA_NUM_PARTITIONS": "4",
+        "KAFKA_MESSAGE_MAX_BYTES": "5000",
+        "KAFKA_LOG_CLEANUP_POLICY": "shred",
+        "KAFKA_DEFAULT_REPLICATION_FACTOR": "3",
+    }
+    loaded = start(OWN, **SERVICE, **given, LOGEION_TOPICS__PARTITIONS="1", LOGEION_TOPICS__CONFIGS="retention.ms=9")
+    topics, (invalid, ignored) = loaded.config.topics, loaded.warnings
+    assert (topics.partitions, topics.auto_create, topics.replication_factor) == (1, False, 0)
+    assert topics.configs == {"retention.ms": "9", "max.message.bytes": "5000"}
+    assert "CLEANUP_POLICY" in invalid and re.findall(r"KAFKA_\w+", ignored) == ["KAFKA_DEFAULT_REPLICATION_FACTOR"]
+
+
+def test_a_directory_of_an_earlier_release_stays_and_ignores_kafkas_variables_until_it_is_marked(start, volume):
+    (volume / identity.NAME).write_text(OURS)
+    assert start(OWN, writable=True, mounts=["/bitnami"], **SERVICE).config == start(OWN).config
+    mark_directory(volume)
+    assert start(OWN, **SERVICE).config.topics.configs == {"retention.ms": "7200000"}
+
+
+@pytest.mark.parametrize("words", [OWN, ["--registry-port", "8081"]])
+def test_kafkas_directory_is_used_if_it_is_a_writable_volume_or_has_our_data(start, volume, tmp_path, words):
+    def choose(*mounts):
+        return start(words, mounts=mounts, KAFKA_LOG_DIRS=f"{first},{second}").config.node.data_dir
+
+    first, second = tmp_path / "kafka/first", tmp_path / "second"
+    first.mkdir(parents=True)
+    second.mkdir()
+    assert choose() == choose(str(first.parent)) == str(volume)
+    assert choose(str(first), str(second)) == f"{first}/logeion"
+    (second / "logeion").mkdir()
+    (second / "logeion" / identity.NAME).write_text(OURS)
+    assert choose(str(first), str(second)) == f"{second}/logeion"

@@ -113,6 +113,7 @@ def test_the_images_command_advertises_what_the_manuals_compose_file_says(monkey
     monkeypatch.setenv("LOGEION_IMAGE_VOLUME", "/var/lib/logeion")
     monkeypatch.setattr(command, "run", lambda flags: loaded.append(options.settings(flags)))
     for variables in ({"LOGEION_LISTENERS__PORT": "1"}, yaml.safe_load(compose)["services"]["kafka"]["environment"]):
-        assert CliRunner().invoke(up, json.loads(words)[1:], env=variables, **cli.context_settings).exit_code == 0
+        texts = {name: str(value) for name, value in variables.items()}
+        assert CliRunner().invoke(up, json.loads(words)[1:], env=texts, **cli.context_settings).exit_code == 0
     told = [list(map(advertised, each.config.listeners.all())) for each in loaded]
-    assert told == [["127.0.0.1:1"], ["kafka:9092", "127.0.0.1:9092"]]
+    assert told == [["127.0.0.1:1"], ["localhost:9092", "kafka:19092"]]

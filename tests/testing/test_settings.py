@@ -11,7 +11,7 @@ import logeion
 import logeion.testing
 from logeion.actors.settings.kafka_names import equivalent
 from logeion.actors.settings.loading import load
-from logeion.testing.settings import translated
+from logeion.actors.settings.translation import translated
 
 pytest_plugins = ["pytester"]
 

@@ -78,13 +78,14 @@ def provide(quick: bool) -> None:
     """Gives the sandbox's Podman the image of this source. ``quick`` copies the source into the last image."""
     source, stamp = _fingerprint(), SAVED.with_suffix(".source")
     built = stamp.read_text() if stamp.exists() and SAVED.exists() else ""
+    if built != source:
+        podman("import", "--change", "ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin", BASE, "localhost/base")
     if built == source or (built and quick):
         podman("load", "--input", SAVED)
         if built != source:
             _replace_source()
         return
     print("building the image", flush=True)
-    podman("import", "--change", "ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin", BASE, "localhost/base")
     _build(ROOT, "--build-arg", "BASE=localhost/base", "--volume", f"{PACKAGES}:/packages:ro")
     (new := SAVED.with_suffix(".new")).unlink(missing_ok=True)
     podman("save", "--output", new, IMAGE)
@@ -96,7 +97,9 @@ def _replace_source() -> None:
     shutil.copytree(ROOT / "logeion", QUICK / "logeion", ignore=shutil.ignore_patterns("_compiled", "__pycache__"))
     steps = "cd /opt/logeion/lib/*/site-packages; mv logeion/_compiled /new; rm -r logeion; mv /new logeion"
     steps += "; python3 -m compileall -q logeion"
-    (QUICK / "Dockerfile").write_text(f"FROM {IMAGE}\nUSER 0\nCOPY logeion /new\nRUN {steps}\nUSER 9092:9092\n")
+    first = f"FROM {IMAGE} AS build\nUSER 0\nCOPY logeion /new\nRUN {steps}\n"
+    last = (ROOT / "Dockerfile").read_text().rpartition("FROM ${BASE}")[2]
+    (QUICK / "Dockerfile").write_text(f"{first}FROM localhost/base{last}")
     _build(QUICK)
 
 

@@ -104,3 +104,18 @@ def test_a_directory_of_kafka_keeps_the_data_once_it_is_writable_and_is_not_repl
     start(*words)
     assert "orders" in podman("exec", "logeion", "logeion", "topic", "ls")
     assert "chown -R 1000" in podman("run", "--rm", "--user=1000:0", *words, code=1)
+
+
+def test_a_container_starts_despite_variables_that_the_earlier_image_ignored(tmp_path: Path) -> None:
+    os.chown(tmp_path, 1000, 1000)
+    tmp_path.chmod(0o700)
+    start(f"--volume={tmp_path}:/data", "-eLOGEION_NODE__DATA_DIR=/data/a", "-eLOGEION_LISTENERS__BIND=10.0.0.1", IMAGE)
+    assert "cannot write /data" in logs("logeion") and "BIND has no effect" in logs("logeion")
+    run("topic", "create", "orders", "-b", BOOTSTRAP)
+
+
+def test_a_users_command_with_a_directory_keeps_it_and_stays_on_loopback() -> None:
+    kafkas = ("--volume=kafka:/var/lib/kafka/data", "-eKAFKA_LISTENERS=PLAINTEXT://:9092")
+    start(*kafkas, IMAGE, "up", "--data=/var/lib/logeion/own")
+    for text in ("Kafka  127.0.0.1:9092", "Data   /var/lib/logeion/own", "/var/lib/kafka/data is not used"):
+        assert text in logs("logeion")

@@ -1,4 +1,4 @@
-"""Turns the settings that a test gives, by Logeion's names or Kafka's, into those of a node."""
+"""Turns the settings of a test or a container, by Logeion's names or Kafka's, into those of a node."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import json
 import os
 from collections.abc import Mapping
 
-from logeion.actors.settings.hints import advice
-from logeion.actors.settings.kafka_names import KAFKA_SETTINGS, dotted, equivalent
-from logeion.actors.settings.loading import keys
 from logeion.spelling import table
 from logeion.wire.errors import ConfigError
+
+from .hints import advice
+from .kafka_names import KAFKA_SETTINGS, dotted, equivalent
+from .loading import keys
 
 TOPIC_DEFAULTS = "topics.configs"
 

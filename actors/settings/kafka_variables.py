@@ -1,0 +1,113 @@
+"""Reads the listeners and topic defaults in the variables of Apache's, Confluent's and Bitnami's images. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+
+import msgspec
+
+from logeion.wire.errors import ConfigError
+
+from .addresses import is_any, parse_address, show_address
+from .kafka_names import dotted, equivalent
+from .listeners import Listener
+from .loading import PREFIX, Loaded, load
+from .translation import translated
+
+_BOUND, _ADVERTISED = "listeners", "advertised.listeners"
+_PROTOCOLS, _CONTROLLERS = "listener.security.protocol.map", "controller.listener.names"
+LISTENER_SETTINGS = (_BOUND, _ADVERTISED, _PROTOCOLS, _CONTROLLERS)
+_SECURITY = re.compile(r"\b(sasl|ssl|tls)\b|^client\.(users|passwords)$")
+
+
+def find_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """The name of the variable for each of Kafka's settings. Bitnami's KAFKA_CFG_… wins."""
+    names = sorted(environment, key=lambda name: (name.startswith("KAFKA_CFG_"), name))
+    return {dotted(name): name for name in names if name.startswith("KAFKA_") and environment[name].strip()}
+
+
+def read_topic_defaults(environment: Mapping[str, str]) -> tuple[Loaded, list[str]]:
+    """Settings with only these defaults, and the variables that were read. A bad value gets a warning."""
+    valid, names, warnings = {}, [], []
+    for name in find_variables(environment).values():
+        row = equivalent(name)
+        # One node can have only one replica, so the replication factor is left out.
+        if row and (row.of_topics or row.ours in ("topics.partitions", "topics.auto_create")):
+            names.append(name)
+            given = {name: environment[name].strip()}
+            try:
+                _load_translated(given)
+                valid |= given
+            except ConfigError as error:
+                warnings.append(f"{name} has no effect: {str(error).partition(': ')[2]}")
+    loaded = _load_translated(valid)
+    loaded.warnings.extend(warnings)
+    return loaded, names
+
+
+def _load_translated(given: Mapping[str, str]) -> Loaded:
+    settings, warnings = translated(given)
+    loaded = load(environment={PREFIX + key.replace(".", "__").upper(): text for key, text in settings.items()})
+    loaded.warnings.extend(warnings)
+    return loaded
+
+
+def find_security(environment: Mapping[str, str]) -> list[str]:
+    """The variables that make Kafka encrypt, authenticate or authorise its clients."""
+    variables = find_variables(environment)
+    mapped = {"PLAINTEXT": "PLAINTEXT", **_read_table(environment, _PROTOCOLS)}
+    found, is_plain = ["authorizer.class.name"], []
+    for setting in (_BOUND, _ADVERTISED):
+        for name in _read_client_addresses(environment, setting):
+            protocol = mapped.get(name, name).upper()
+            is_plain.append(protocol == "PLAINTEXT")
+            if "SSL" in protocol or "SASL" in protocol:
+                found.append(_PROTOCOLS if name in mapped else setting)
+    if not (is_plain and all(is_plain)):
+        found += filter(_SECURITY.search, variables)
+    return sorted({variables[setting] for setting in found if setting in variables})
+
+
+def read_listeners(environment: Mapping[str, str]) -> list[Listener]:
+    """The listeners for clients. Raises ``ConfigError`` with the reason why they cannot be translated."""
+    if find_security(environment):
+        raise ConfigError("they would lack Kafka's security")
+    if any(len(_read_list(environment, f"controller.quorum.{key}")) > 1 for key in ("voters", "bootstrap.servers")):
+        raise ConfigError("they are for a cluster, but this node runs alone. Use `logeion generate compose`")
+    bound, advertised = (_read_client_addresses(environment, setting) for setting in (_BOUND, _ADVERTISED))
+    listeners = []
+    for name, address in (bound or advertised).items():
+        host, port = _split_address(name, address)
+        told_host, told_port = _split_address(name, advertised.get(name, address))
+        if is_any(told_host):
+            told_host = "" if told_port == port else environment.get("HOSTNAME", "127.0.0.1")
+        # Our IPv6 sockets take no IPv4, unlike Java's.
+        bind = ["0.0.0.0"] if not bound else ["0.0.0.0", host] if host == "::" else [host]
+        told = told_host and show_address(told_host, told_port)
+        try:
+            listeners.append(msgspec.convert({"name": name, "bind": bind, "port": port, "advertise": told}, Listener))
+        except msgspec.ValidationError as error:
+            raise ConfigError(f"the listener {name!r}: {error}") from error
+    return listeners
+
+
+def _split_address(name: str, address: str) -> tuple[str, int]:
+    if not (match := re.fullmatch(r"//(.*):(\d{1,5})", address)):
+        raise ConfigError(f"{name}:{address} is not NAME://HOST:PORT")
+    return parse_address(f"{match[1] or '0.0.0.0'}:{match[2]}", 0)
+
+
+def _read_client_addresses(environment: Mapping[str, str], setting: str) -> dict[str, str]:
+    controllers = list(_read_table(environment, _CONTROLLERS)) or ["CONTROLLER"]
+    return {name: text for name, text in _read_table(environment, setting).items() if name not in controllers}
+
+
+def _read_table(environment: Mapping[str, str], setting: str) -> dict[str, str]:
+    pairs = (item.partition(":") for item in _read_list(environment, setting))
+    return {name.strip().upper(): value.strip() for name, _, value in pairs}
+
+
+def _read_list(environment: Mapping[str, str], setting: str) -> list[str]:
+    text = environment.get(find_variables(environment).get(setting, ""), "")
+    return [item for item in map(str.strip, text.split(",")) if item]

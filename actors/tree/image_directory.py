@@ -1,0 +1,118 @@
+"""Chooses the data directory of the container image. See docs/operate/deploying.md#one-node."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from logeion.volumes import KAFKA_DIRS, SUBFOLDER, read_log_dirs
+
+from .claim import META, NODES, TREE_LOCK
+
+# The Dockerfile's user.
+IMAGE_UID = 9092
+
+
+def choose_directory(named: str, volume: str) -> tuple[str, str]:
+    """The data directory of the image's command, and the reason if that is not the variable's.
+
+    Up to 0.3.0 that command ignored the variable. Such a container must still start, and keep its data.
+    """
+    if os.path.exists(named) and os.path.exists(volume) and os.path.samefile(named, volume):
+        return named, ""
+    if os.path.exists(os.path.join(volume, META)):
+        return volume, "that directory holds a node's data: stop the node, and move all its files"
+    if _holds_node(named):
+        return named, ""
+    chosen, reason = named, ""
+    subfolder = os.path.join(named, SUBFOLDER)
+    if _holds_node(subfolder):
+        return subfolder, "that folder holds a node's data"
+    if os.path.exists(os.path.join(named, META)):
+        chosen, reason = subfolder, f"{named} has Kafka's files"
+    if obstacle := _find_obstacle(chosen):
+        return volume, f"{obstacle}. The next container may start without data"
+    return chosen, reason
+
+
+def choose_default_directory(environment: Mapping[str, str], volume: str) -> str:
+    """The directory that has a node's data. Otherwise a subfolder in Kafka's volume, or else the image's volume."""
+    if any(os.path.exists(os.path.join(volume, name)) for name in (META, NODES)):
+        return volume
+    named, mounts = read_log_dirs(environment), _find_kafka_mounts(environment, volume)
+    for directory in mounts:
+        if _holds_node(subfolder := os.path.join(directory, SUBFOLDER)):
+            return subfolder
+    for directory in named or KAFKA_DIRS:
+        if directory in mounts and not _find_obstacle(subfolder := os.path.join(directory, SUBFOLDER)):
+            return subfolder
+    return volume
+
+
+def list_unused_volumes(environment: Mapping[str, str], volume: str, used: str) -> list[str]:
+    """A warning for each volume of Kafka's that does not hold the directory ``used``."""
+    warnings: dict[str, str] = {}
+    for directory, mount in _find_kafka_mounts(environment, volume).items():
+        if not _is_within(used, mount):
+            cause = f", and {obstacle}" if (obstacle := _find_obstacle(directory)) else ""
+            warnings[mount] = (
+                f"Kafka's volume at {mount} is not used{cause}: the data is in {used}. Keep that directory in a named "
+                "volume, or the next container may start without data"
+            )
+    return list(warnings.values())
+
+
+def is_in_volume(directory: str, volume: str) -> bool:
+    """Whether the image's volume or another one holds this directory."""
+    return _is_within(directory, volume) or _find_mount(directory) is not None
+
+
+def _find_obstacle(directory: str) -> str:
+    """Why this user cannot create or write the directory. Empty if it can."""
+    path = Path(directory).absolute()
+    nearest = next(parent for parent in (path, *path.parents) if os.path.lexists(parent))
+    if os.path.isdir(nearest) and all(os.access(nearest, mode) for mode in (os.R_OK, os.W_OK, os.X_OK)):
+        return ""
+    return f"uid {os.geteuid()} cannot write {nearest}"
+
+
+def _holds_node(directory: str) -> bool:
+    """Whether there is a sign of a node's data. No empty directory may then take this one's place."""
+    path = Path(directory)
+    try:
+        with open(path / META, "rb") as file:
+            head = file.read(4096)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    except PermissionError:
+        # Kafka's own volume may be unreadable too, and must not prevent the start.
+        with contextlib.suppress(OSError):
+            return path.stat().st_uid == IMAGE_UID or path.name == SUBFOLDER or (path / TREE_LOCK).exists()
+        return False
+    except OSError:
+        return True
+    # A file that is neither ours nor Kafka's is damaged.
+    return b"logeion.format" in head or b"version=" not in head
+
+
+def _find_kafka_mounts(environment: Mapping[str, str], volume: str) -> dict[str, str]:
+    """The mount point of each directory of Kafka's that is in a volume. Wurstmeister's image has /kafka."""
+    return {
+        directory: mount
+        for directory in (*read_log_dirs(environment), *KAFKA_DIRS, "/kafka")
+        if (mount := _find_mount(directory)) and mount != _find_mount(volume)
+    }
+
+
+def _find_mount(directory: str) -> str | None:
+    """The mount point of the volume that holds this directory. None if the container itself holds it."""
+    path = Path(os.path.realpath(directory))
+    mount = next(str(parent) for parent in (path, *path.parents) if os.path.ismount(parent))
+    # An engine may give a container its own file systems at these paths.
+    return None if mount in ("/", "/tmp", "/var/tmp", "/run", "/dev/shm") else mount
+
+
+def _is_within(directory: str, parent: str) -> bool:
+    return Path(os.path.realpath(directory)).is_relative_to(os.path.realpath(parent))
