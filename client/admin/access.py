@@ -13,6 +13,7 @@ from logeion.wire import apis, scram
 from logeion.wire.errors import ConfigError, ResourceNotFoundError, for_code
 
 from ..acls import Acl, AclFilter, acl_of, fields_of, guess_principal, request_for
+from ..permissions import needs_permission
 from .base import AdminBase
 from .controller import REQUEST
 
@@ -62,7 +63,10 @@ class Access(AdminBase):
 
     async def users(self) -> list[User]:
         """The users that have SCRAM credentials, sorted by name."""
-        answer = checked_result(await self._controller.call(DESCRIBE_USERS, apis.DescribeUserScramCredentialsRequest()))
+        with needs_permission("DESCRIBE"):
+            answer = checked_result(
+                await self._controller.call(DESCRIBE_USERS, apis.DescribeUserScramCredentialsRequest())
+            )
         return [
             User(result.user, {scram.MECHANISMS[info.mechanism]: info.iterations for info in result.credential_infos})
             for result in sorted(answer.results, key=lambda user: user.user)
@@ -117,7 +121,8 @@ class Access(AdminBase):
         # A name with a colon may be a user's name, or a whole principal.
         for principal in {named, named and guess_principal(named)}:
             request.principal_filter = principal
-            answer = checked_result(await self._controller.call(DESCRIBE_ACLS, request))
+            with needs_permission("DESCRIBE"):
+                answer = checked_result(await self._controller.call(DESCRIBE_ACLS, request))
             found += [acl_of(resource, entry) for resource in answer.resources for entry in resource.acls]
         return sorted(found)
 
@@ -140,7 +145,8 @@ class Access(AdminBase):
 
     async def quotas(self) -> list[Quota]:
         """All quotas, sorted by user, client id and address."""
-        answer = checked_result(await self._controller.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest()))
+        with needs_permission("DESCRIBE_CONFIGS"):
+            answer = checked_result(await self._controller.call(DESCRIBE_QUOTAS, apis.DescribeClientQuotasRequest()))
         found = []
         for entry in answer.entries or ():
             names = {
@@ -177,7 +183,8 @@ class Access(AdminBase):
 
         async def ask() -> list[Any]:
             answer = await self._controller.call_once(api_key, request)
-            return [checked_result(result) for result in getattr(answer, field)]
+            with needs_permission("ALTER_CONFIGS" if api_key == ALTER_QUOTAS else "ALTER"):
+                return [checked_result(result) for result in getattr(answer, field)]
 
         return await self._cluster.retrying(ask, what=REQUEST)
 

@@ -18,6 +18,7 @@ from ..arguments import checks_arguments
 from ..net.addresses import Address
 from ..net.cluster import Cluster, lone_cluster
 from ..net.metadata import TopicInfo
+from ..permissions import name_permission, needs_permission
 from ..settings import ClientSettings, checked
 from ..topics import TopicName, name_of
 from .access import Access
@@ -150,9 +151,13 @@ class Admin(Queues, Access, Transactions, Mirrors):
             topics=[topic], timeout_ms=self._controller.timeout_ms, validate_only=validate_only
         )
         try:
-            await self._change(
-                CREATE_TOPICS, request, lambda answer: cast(apis.CreateTopicsResponse, answer).topics, f"topic {name!r}"
-            )
+            with needs_permission("CREATE", topic=name):
+                await self._change(
+                    CREATE_TOPICS,
+                    request,
+                    lambda answer: cast(apis.CreateTopicsResponse, answer).topics,
+                    f"topic {name!r}",
+                )
         except errors.TopicAlreadyExistsError:
             if not exist_ok:
                 raise
@@ -167,9 +172,13 @@ class Admin(Queues, Access, Transactions, Mirrors):
         request = apis.DeleteTopicsRequest(
             topics=[apis.DeleteTopicState(name=name)], topic_names=[name], timeout_ms=self._controller.timeout_ms
         )
-        await self._change(
-            DELETE_TOPICS, request, lambda answer: cast(apis.DeleteTopicsResponse, answer).responses, f"topic {name!r}"
-        )
+        with needs_permission("DELETE", topic=name):
+            await self._change(
+                DELETE_TOPICS,
+                request,
+                lambda answer: cast(apis.DeleteTopicsResponse, answer).responses,
+                f"topic {name!r}",
+            )
         self._cluster.metadata.topics.pop(name, None)
 
     async def grow_topic(self, name: TopicName, partitions: int) -> None:
@@ -180,12 +189,13 @@ class Admin(Queues, Access, Transactions, Mirrors):
         name = name_of(name)
         topic = apis.CreatePartitionsTopic(name=name, count=partitions, assignments=None)
         request = apis.CreatePartitionsRequest(topics=[topic], timeout_ms=self._controller.timeout_ms)
-        await self._change(
-            CREATE_PARTITIONS,
-            request,
-            lambda answer: cast(apis.CreatePartitionsResponse, answer).results,
-            f"topic {name!r}",
-        )
+        with needs_permission("ALTER", topic=name):
+            await self._change(
+                CREATE_PARTITIONS,
+                request,
+                lambda answer: cast(apis.CreatePartitionsResponse, answer).results,
+                f"topic {name!r}",
+            )
 
     async def topics(self) -> list[TopicInfo]:
         """All topics, sorted by name, including internal ones."""
@@ -247,7 +257,8 @@ class Admin(Queues, Access, Transactions, Mirrors):
                 )
             return entry.low_watermark
 
-        return await self._cluster.retrying(ask, what=f"deleting records of {topic}[{partition}]")
+        with needs_permission("DELETE", topic=topic):
+            return await self._cluster.retrying(ask, what=f"deleting records of {topic}[{partition}]")
 
     async def cluster(self) -> ClusterInfo:
         """The cluster's id, controller and current brokers."""
@@ -318,12 +329,15 @@ class Admin(Queues, Access, Transactions, Mirrors):
         changes += [apis.IncrementalAlterableConfig(name=key, config_operation=DELETE, value=None) for key in unset]
         resource = apis.IncrementalAlterConfigsResource(resource_type=kind, resource_name=name, configs=changes)
         request = apis.IncrementalAlterConfigsRequest(resources=[resource])
-        await self._change(
-            INCREMENTAL_ALTER_CONFIGS,
-            request,
-            lambda answer: cast(apis.IncrementalAlterConfigsResponse, answer).responses,
-            about,
-        )
+        try:
+            await self._change(
+                INCREMENTAL_ALTER_CONFIGS,
+                request,
+                lambda answer: cast(apis.IncrementalAlterConfigsResponse, answer).responses,
+                about,
+            )
+        except errors.KafkaError as error:
+            raise name_config_permission(error, resource) from None
 
     async def _led(self, name: str) -> None:
         info = await self._cluster.topic(name, fresh=True)
@@ -362,11 +376,22 @@ async def configs_of(
     # Not retried: a missing topic is reported, not waited for.
     answer = cast(apis.DescribeConfigsResponse, await cluster.call(DESCRIBE_CONFIGS, request, node=node))
     result = _only(answer.results)
-    _raise_for(result, f"configuration of {name!r}")
+    with needs_permission("DESCRIBE_CONFIGS", topic=name, group=name):
+        _raise_for(result, f"configuration of {name!r}")
     return [
         ConfigValue(c.name, c.value, SOURCES.get(c.config_source, "unknown"), c.read_only, c.is_sensitive)
         for c in sorted(result.configs, key=lambda c: c.name)
     ]
+
+
+def name_config_permission(
+    error: errors.KafkaError, resource: apis.IncrementalAlterConfigsResource
+) -> errors.KafkaError:
+    """``name_permission`` for a change of settings. A queue's new dead-letter topic needs a permission too."""
+    if resource.resource_type == GROUP_RESOURCE and isinstance(error, errors.TopicAuthorizationFailedError):
+        topics = tuple(config.value for config in resource.configs if config.name == DEAD_LETTER_TOPIC and config.value)
+        return name_permission(error, "WRITE", topic=topics)
+    return name_permission(error, "ALTER_CONFIGS", topic=resource.resource_name, group=resource.resource_name)
 
 
 def _text(value: object) -> str:

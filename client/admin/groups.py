@@ -13,6 +13,7 @@ from logeion.wire.errors import GroupIdNotFoundError, KafkaError, UnsupportedVer
 from ..consumer.assignors import decode_assignment
 from ..consumer.group_offsets import CommittedOffset as CommittedOffset  # pickles of release 0.2.0 name it here
 from ..errors import refusal
+from ..permissions import name_permission
 from ..positions import TopicPartition, by_topic
 from .base import AdminBase
 
@@ -105,7 +106,7 @@ class Groups(AdminBase):
         answer = await self._group_calls.ask(name, DESCRIBE_GROUPS, request, apis.DescribeGroupsResponse)
         found = answer.groups[0]
         if found.error_code and found.error_code != GroupIdNotFoundError.code:
-            raise for_code(found.error_code)(f"group {name!r}")
+            raise name_permission(for_code(found.error_code)(f"group {name!r}"), "DESCRIBE", group=name)
         if not found.error_code and found.group_state != "Dead":
             return GroupInfo(
                 name,
@@ -137,7 +138,7 @@ class Groups(AdminBase):
             raise GroupIdNotFoundError(f"there is no group {group!r}") from error
         found = answer.groups[0]
         if found.error_code:
-            raise _refusal(found.error_code, group)
+            raise name_permission(_refusal(found.error_code, group), "DESCRIBE", group=group)
         return GroupInfo(
             group,
             "consumer",
@@ -180,19 +181,20 @@ class Groups(AdminBase):
         request = apis.OffsetDeleteRequest(name, topics)
         answer = await self._group_calls.ask(name, OFFSET_DELETE, request, apis.OffsetDeleteResponse)
         if answer.error_code:
-            raise _refusal(answer.error_code, name)
+            raise name_permission(_refusal(answer.error_code, name), "DELETE", group=name)
         rows = [(topic.name, row) for topic in answer.topics for row in topic.partitions]
         for topic, row in rows:
             if row.error_code:
                 done = f"{sum(not other.error_code for _, other in rows)} of {len(rows)} offsets are deleted"
-                raise refusal(row.error_code, f"{topic}[{row.partition_index}] of group {name!r} ({done})")
+                refused = refusal(row.error_code, f"{topic}[{row.partition_index}] of group {name!r} ({done})")
+                raise name_permission(refused, "READ", topic=topic)
 
     async def delete_group(self, name: str) -> None:
         """Deletes a group and its committed offsets. Raises GroupIdNotFoundError, NonEmptyGroupError."""
         request = apis.DeleteGroupsRequest(groups_names=[name])
         answer = await self._group_calls.ask(name, DELETE_GROUPS, request, apis.DeleteGroupsResponse)
         if code := answer.results[0].error_code:
-            raise _refusal(code, name)
+            raise name_permission(_refusal(code, name), "DELETE", group=name)
 
 
 def _refusal(code: int, group: str) -> KafkaError:

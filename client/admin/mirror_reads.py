@@ -13,6 +13,7 @@ from ..consumer.consumer import list_offsets
 from ..errors import ClientError, refusal
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
+from ..permissions import name_permission
 from ..positions import TopicPartition, by_topic
 from .admin import CREATE_TOPICS, DESCRIBE_CONFIGS, SOURCES, TOPIC_RESOURCE, Admin
 from .mirror_rules import TopicState, is_selected
@@ -55,8 +56,10 @@ async def topic_states(
         for topic in asked:
             result = results.get(topic.name, apis.DescribeConfigsResult(errors.UnknownServerError.code))
             if result.error_code:
-                failed[topic.name] = refusal(
-                    result.error_code, f"DescribeConfigs of {topic.name}", result.error_message
+                failed[topic.name] = name_permission(
+                    refusal(result.error_code, f"DescribeConfigs of {topic.name}", result.error_message),
+                    "DESCRIBE_CONFIGS",
+                    topic=topic.name,
                 )
                 continue
             values = {config.name: config.value for config in result.configs if config.value is not None}

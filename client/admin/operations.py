@@ -17,6 +17,7 @@ from logeion.wire.fields import Struct
 
 from ..net.cluster import METADATA, Cluster
 from ..net.connection import API_VERSIONS
+from ..permissions import Operation, name_permission
 from ..positions import TopicPartition
 from .admin import DESCRIBE_CONFIGS, TOPIC_RESOURCE
 from .controller import Controller
@@ -129,7 +130,7 @@ class Operations:
             except UnsupportedVersionError:
                 return await self._by_metadata()
             answer = cast(apis.DescribeClusterResponse, await self._any(DESCRIBE_CLUSTER, request))
-            _raise_for(answer.error_code, answer.error_message)
+            _raise_for(answer.error_code, answer.error_message, "DESCRIBE")
             nodes = tuple(
                 NodeState(
                     broker.broker_id, broker.host, broker.port, broker.rack, broker.is_fenced if version >= 2 else None
@@ -189,7 +190,7 @@ class Operations:
         while True:
             answer = cast(apis.DescribeTopicPartitionsResponse, await self._any(DESCRIBE_TOPIC_PARTITIONS, request))
             for topic in answer.topics:
-                _raise_for(topic.error_code, f"topic {topic.name!r}")
+                _raise_for(topic.error_code, f"topic {topic.name!r}", "DESCRIBE")
                 found += [
                     PartitionState(
                         topic.name or "",
@@ -216,7 +217,7 @@ class Operations:
         )
         found = []
         for topic in answer.topics:
-            _raise_for(topic.error_code, f"topic {topic.name!r}")
+            _raise_for(topic.error_code, f"topic {topic.name!r}", "DESCRIBE")
             found += [
                 PartitionState(
                     topic.name or "",
@@ -266,9 +267,9 @@ class Operations:
         answer = cast(
             apis.DescribeQuorumResponse, await self._any(DESCRIBE_QUORUM, apis.DescribeQuorumRequest(topics=[topic]))
         )
-        _raise_for(answer.error_code, answer.error_message)
+        _raise_for(answer.error_code, answer.error_message, "DESCRIBE")
         described = answer.topics[0].partitions[0]
-        _raise_for(described.error_code, described.error_message)
+        _raise_for(described.error_code, described.error_message, "DESCRIBE")
         return QuorumState(
             described.leader_id,
             described.leader_epoch,
@@ -317,7 +318,7 @@ class Operations:
             for result in topic.partition_result
         }
         if not results:
-            _raise_for(answer.error_code, None)
+            _raise_for(answer.error_code, None, "ALTER")
         return results
 
     async def reassign(
@@ -341,7 +342,7 @@ class Operations:
             topics=[apis.ReassignableTopic(name=topic, partitions=partitions) for topic, partitions in grouped.items()],
         )
         answer = await self._change(ALTER_REASSIGNMENTS, request, apis.AlterPartitionReassignmentsResponse)
-        _raise_for(answer.error_code, answer.error_message)
+        _raise_for(answer.error_code, answer.error_message, "ALTER")
         return {
             TopicPartition(topic.name, partition.partition_index): _error(partition.error_code, partition.error_message)
             for topic in answer.responses
@@ -352,7 +353,7 @@ class Operations:
         """The partitions that are being moved, in order."""
         request = apis.ListPartitionReassignmentsRequest(timeout_ms=self._controller.timeout_ms)
         answer = await self._change(LIST_REASSIGNMENTS, request, apis.ListPartitionReassignmentsResponse)
-        _raise_for(answer.error_code, answer.error_message)
+        _raise_for(answer.error_code, answer.error_message, "DESCRIBE")
         found = [
             Reassignment(
                 topic.name,
@@ -372,14 +373,14 @@ class Operations:
             cluster_id=None, timeout_ms=self._controller.timeout_ms, voter_id=node, voter_directory_id=apis.ZERO_UUID
         )
         answer = await self._change(ADD_VOTER, request, apis.AddRaftVoterResponse)
-        _raise_for(answer.error_code, answer.error_message)
+        _raise_for(answer.error_code, answer.error_message, "ALTER")
 
     async def remove_voter(self, node: int) -> None:
         """Removes this node from the voters of the metadata quorum. Raises VoterNotFoundError."""
         directory = apis.ZERO_UUID
         request = apis.RemoveRaftVoterRequest(cluster_id=None, voter_id=node, voter_directory_id=directory)
         answer = await self._change(REMOVE_VOTER, request, apis.RemoveRaftVoterResponse)
-        _raise_for(answer.error_code, answer.error_message)
+        _raise_for(answer.error_code, answer.error_message, "ALTER")
 
     async def unregister(self, node: int) -> None:
         """Removes a node that is gone for good from the cluster.
@@ -389,7 +390,7 @@ class Operations:
         """
         request = apis.UnregisterBrokerRequest(broker_id=node)
         answer = await self._change(UNREGISTER_BROKER, request, apis.UnregisterBrokerResponse)
-        _raise_for(answer.error_code, answer.error_message)
+        _raise_for(answer.error_code, answer.error_message, "ALTER")
 
     async def set_features(self, levels: Mapping[str, int], *, downgrade: bool = False) -> None:
         """Finalises these feature levels, all or none. Raises InvalidUpdateVersionError, FeatureUpdateFailedError."""
@@ -404,8 +405,8 @@ class Operations:
         )
         answer = await self._change(UPDATE_FEATURES, request, apis.UpdateFeaturesResponse)
         for result in answer.results:
-            _raise_for(result.error_code, result.error_message)
-        _raise_for(answer.error_code, answer.error_message)
+            _raise_for(result.error_code, result.error_message, "ALTER")
+        _raise_for(answer.error_code, answer.error_message, "ALTER")
 
     # Requests
 
@@ -432,14 +433,14 @@ def _member(replica: apis.QuorumReplica) -> QuorumMember:
     )
 
 
-def _error(code: int, message: str | None) -> KafkaError | None:
+def _error(code: int, message: str | None, operation: Operation = "ALTER") -> KafkaError | None:
     if not code:
         return None
     kind = for_code(code)
-    return kind(message or (kind.__doc__ or "").strip())
+    return name_permission(kind(message or (kind.__doc__ or "").strip()), operation)
 
 
-def _raise_for(code: int, message: str | None) -> None:
-    error = _error(code, message)
+def _raise_for(code: int, message: str | None, operation: Operation) -> None:
+    error = _error(code, message, operation)
     if error is not None:
         raise error

@@ -8,9 +8,10 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 
 from logeion.wire import apis
-from logeion.wire.errors import GroupIdNotFoundError, UnsupportedVersionError
+from logeion.wire.errors import GroupAuthorizationFailedError, GroupIdNotFoundError, UnsupportedVersionError
 
 from ..errors import refusal
+from ..permissions import name_permission, needs_permission
 from ..positions import TopicPartition, by_topic
 from ..topics import TopicName, name_of
 from .groups import GroupInfo, GroupListing, GroupMember, Groups
@@ -71,7 +72,8 @@ class Queues(Groups):
             ).groups[0]
             if found.error_code == GroupIdNotFoundError.code:
                 raise GroupIdNotFoundError(f"there is no queue {name!r}")
-            _check(found.error_code, found.error_message, f"queue {name!r}")
+            with needs_permission("DESCRIBE", group=name):
+                _check(found.error_code, found.error_message, f"queue {name!r}")
         workers = [
             GroupMember(
                 member.member_id,
@@ -100,7 +102,8 @@ class Queues(Groups):
             answer = await self._group_calls.ask_once(
                 name, DESCRIBE_OFFSETS, request, apis.DescribeShareGroupOffsetsResponse
             )
-            _check(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {name!r}")
+            with needs_permission("DESCRIBE", group=name):
+                _check(answer.groups[0].error_code, answer.groups[0].error_message, f"queue {name!r}")
             found = {}
             for topic in answer.groups[0].topics:
                 for row in topic.partitions:
@@ -125,16 +128,20 @@ class Queues(Groups):
             for topic, numbers in by_topic(offsets).items()
         ]
         request = apis.AlterShareGroupOffsetsRequest(name, topics)
-        with needs_queues():
+        with needs_queues(), needs_permission("READ", group=name):
             answer = await self._group_calls.ask(name, ALTER_OFFSETS, request, apis.AlterShareGroupOffsetsResponse)
             _check(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
             for row in topic.partitions:
-                _check(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
+                with needs_permission("READ", topic=topic.topic_name):
+                    _check(row.error_code, row.error_message, f"{topic.topic_name}[{row.partition_index}]")
 
     async def delete_queue(self, name: str, *, topics: Iterable[TopicName] | None = None) -> None:
         """Deletes a queue, or only its state in ``topics``. Raises GroupIdNotFoundError, NonEmptyGroupError."""
-        await self.queue(name)
+        try:
+            await self.queue(name)
+        except GroupAuthorizationFailedError as error:
+            raise name_permission(error, "DELETE") from None
         if topics is None:
             await self.delete_group(name)
             return
@@ -142,9 +149,11 @@ class Queues(Groups):
             name, [apis.DeleteShareGroupOffsetsRequestTopic(name_of(topic)) for topic in topics]
         )
         answer = await self._group_calls.ask(name, DELETE_OFFSETS, request, apis.DeleteShareGroupOffsetsResponse)
-        _check(answer.error_code, answer.error_message, f"queue {name!r}")
+        with needs_permission("DELETE", group=name):
+            _check(answer.error_code, answer.error_message, f"queue {name!r}")
         for topic in answer.responses:
-            _check(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {name!r}")
+            with needs_permission("READ", topic=topic.topic_name):
+                _check(topic.error_code, topic.error_message, f"topic {topic.topic_name!r} of queue {name!r}")
 
 
 def _check(code: int, message: str | None, about: str) -> None:

@@ -9,6 +9,7 @@ from logeion.wire import apis
 from logeion.wire.errors import UnknownTopicOrPartitionError, for_code
 
 from ..net.cluster import Cluster
+from ..permissions import name_permission
 from ..positions import TopicPartition
 from .admin import BROKER_RESOURCE, DELETE, INCREMENTAL_ALTER_CONFIGS, SET, TOPIC_RESOURCE
 from .controller import Controller
@@ -116,9 +117,10 @@ async def _alter(cluster: Cluster, resources: list[apis.IncrementalAlterConfigsR
         for response in answer.responses:
             # A topic that was deleted meanwhile has no throttle, and needs none.
             if response.error_code not in (0, UnknownTopicOrPartitionError.code):
-                raise for_code(response.error_code)(
+                refused = for_code(response.error_code)(
                     response.error_message or f"the settings of {response.resource_name!r}"
                 )
+                raise name_permission(refused, "ALTER_CONFIGS", topic=response.resource_name)
 
     await cluster.retrying(ask, what="a change of settings")
 

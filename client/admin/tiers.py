@@ -8,6 +8,7 @@ from logeion.wire.apis import DESCRIBE_TIERS, DescribeTiersRequest, DescribeTier
 from logeion.wire.errors import for_code
 
 from ..net.cluster import Cluster
+from ..permissions import name_permission
 
 
 async def describe_tiers(cluster: Cluster, node: int, topic: str | None = None) -> DescribeTiersResponse:
@@ -16,5 +17,8 @@ async def describe_tiers(cluster: Cluster, node: int, topic: str | None = None) 
         return DescribeTiersResponse()
     answer = cast(DescribeTiersResponse, await cluster.call(DESCRIBE_TIERS, DescribeTiersRequest(topic), node=node))
     if answer.error_code:
-        raise for_code(answer.error_code)(answer.error_message or f"node {node} does not describe its tiered storage")
+        refused = for_code(answer.error_code)(
+            answer.error_message or f"node {node} does not describe its tiered storage"
+        )
+        raise name_permission(refused, "DESCRIBE")
     return answer

@@ -12,6 +12,7 @@ from logeion.wire import apis, errors
 
 from ..net.cluster import Cluster
 from ..net.coordinators import TRANSACTION, Coordinator, raise_first
+from ..permissions import needs_permission
 from ..positions import TopicPartition, by_topic
 from ..producer.sender import INIT_PRODUCER_ID
 from .access import Access
@@ -185,7 +186,8 @@ async def producers_at(cluster: Cluster, node: int, partitions: Iterable[tuple[s
     found = []
     for topic in cast(apis.DescribeProducersResponse, answer).topics:
         for entry in topic.partitions:
-            raise_first([(entry.error_code, f"{topic.name}[{entry.partition_index}]")])
+            with needs_permission("READ", topic=topic.name):
+                raise_first([(entry.error_code, f"{topic.name}[{entry.partition_index}]")])
             found += [_producer(topic.name, entry.partition_index, producer) for producer in entry.active_producers]
     return found
 
@@ -221,7 +223,8 @@ async def write_abort(
         request, node = apis.WriteTxnMarkersRequest(markers=[marker]), cluster.metadata.leader(*tp)
         answer = cast(apis.WriteTxnMarkersResponse, await cluster.call(WRITE_TXN_MARKERS, request, node=node))
         topics = [topic for result in answer.markers for topic in result.topics]
-        raise_first((partition.error_code, about) for topic in topics for partition in topic.partitions)
+        with needs_permission("ALTER"):
+            raise_first((partition.error_code, about) for topic in topics for partition in topic.partitions)
 
     await cluster.topic(tp.topic)
     await cluster.retrying(ask, what=about)

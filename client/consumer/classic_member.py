@@ -15,6 +15,7 @@ from logeion.wire.errors import KafkaError, TopicAuthorizationFailedError, for_c
 
 from .. import clock
 from ..net.cluster import Cluster
+from ..permissions import name_permission
 from ..positions import TopicPartition
 from . import starts
 from .assignors import decode_assignment
@@ -81,7 +82,7 @@ class ClassicMember(Member):
         (group,) = cast(DescribeGroupsResponse, answer).groups
         if group.error_code:
             self._coordinator = None
-            raise for_code(group.error_code)(f"describing group {name!r}")
+            raise name_permission(for_code(group.error_code)(f"describing group {name!r}"), "DESCRIBE", group=name)
         if group.group_state != "Stable":
             return None
         return {other.member_id: sorted(decode_assignment(bytes(other.member_assignment))) for other in group.members}
@@ -129,7 +130,8 @@ class ClassicMember(Member):
     async def _send_beat(self) -> None:
         answer = cast(HeartbeatResponse, await self._ask(HEARTBEAT, self._membership.heartbeat()))
         if answer.error_code:
-            raise for_code(answer.error_code)(f"heartbeat in group {self._membership.group!r}")
+            refused = for_code(answer.error_code)(f"heartbeat in group {self._membership.group!r}")
+            raise name_permission(refused, "READ", group=self._membership.group)
 
     @property
     def _look_again_s(self) -> float:
@@ -145,7 +147,7 @@ class ClassicMember(Member):
             return len((await self._cluster.topic(topic, fresh=fresh)).partitions)
         except KafkaError as error:
             if isinstance(error, TopicAuthorizationFailedError) and topic in self._membership.topics:
-                raise
+                raise name_permission(error, "READ") from None
             return 0
 
     async def _grown(self) -> bool:

@@ -12,6 +12,7 @@ from typing import NamedTuple
 
 from logeion.wire import apis, errors
 
+from ..permissions import name_permission
 from ..positions import TopicPartition
 from .assignors import (
     ASSIGNORS,
@@ -115,7 +116,8 @@ class ClassicMembership:
             if errors.for_code(answer.error_code) is errors.MemberIdRequiredError:
                 self.member_id = answer.member_id
                 return False
-            raise errors.for_code(answer.error_code)(f"joining group {self.group!r}")
+            refused = errors.for_code(answer.error_code)(f"joining group {self.group!r}")
+            raise name_permission(refused, "READ", group=self.group)
         self.member_id = answer.member_id
         self.generation = answer.generation_id
         self.protocol = answer.protocol_name or ""
@@ -157,7 +159,8 @@ class ClassicMembership:
     def synced(self, answer: apis.SyncGroupResponse) -> Change:
         """Takes in the new assignment and returns what it changes. Raises KafkaError, WireError."""
         if answer.error_code:
-            raise errors.for_code(answer.error_code)(f"the assignment in group {self.group!r}")
+            refused = errors.for_code(answer.error_code)(f"the assignment in group {self.group!r}")
+            raise name_permission(refused, "READ", group=self.group)
         now = decode_assignment(bytes(answer.assignment))
         before = set(self.owned)
         revoked = [tp for tp in self.owned if tp not in set(now)]

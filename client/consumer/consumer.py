@@ -29,6 +29,7 @@ from ..forks import watch
 from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.retries import advise
+from ..permissions import name_permission, needs_permission
 from ..positions import Position, Start, TopicPartition, are_ids, by_topic
 from ..topics import Record as PublicRecord
 from ..topics import TopicName, name_of
@@ -130,9 +131,10 @@ class Consumer:
         outside the log.
         """
         topic = name_of(topic)
-        info = await self._cluster.retrying(
-            lambda: self._cluster.topic(topic, fresh=True), what=f"metadata of {topic!r}"
-        )
+        with needs_permission("READ"):
+            info = await self._cluster.retrying(
+                lambda: self._cluster.topic(topic, fresh=True), what=f"metadata of {topic!r}"
+            )
         wanted = [entry.index for entry in info.partitions] if partitions is None else list(partitions)
         for index in wanted:
             if not 0 <= index < len(info.partitions):
@@ -266,7 +268,7 @@ class Consumer:
                 answer = await list_offsets(self._cluster, node, {topic: indexes}, timestamp, isolation=self._isolation)
                 for (_, index), entry in answer.items():
                     if entry.error_code:
-                        raise _about(topic, index, entry.error_code)
+                        raise name_permission(_about(topic, index, entry.error_code), "DESCRIBE", topic=topic)
                     found[index] = entry
                     left.discard(index)
 
@@ -580,7 +582,7 @@ class Consumer:
                     continue  # the position was moved by a seek meanwhile
                 if entry.error_code:
                     del asked[tp]
-                    refused = _about(*tp, entry.error_code)
+                    refused = name_permission(_about(*tp, entry.error_code), "READ", topic=tp[0])
                     if tp in at_followers:
                         # Only the leader's error counts. The pause keeps two nodes from passing us to and fro.
                         self._read_replicas.forget([tp])

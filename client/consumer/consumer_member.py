@@ -11,6 +11,7 @@ from logeion.wire.apis import (
 )
 from logeion.wire.errors import for_code
 
+from ..permissions import name_permission
 from ..positions import TopicPartition
 from .consumer_membership import ConsumerMembership
 from .member import Member
@@ -47,7 +48,8 @@ class ConsumerMember(Member):
         (group,) = cast(ConsumerGroupDescribeResponse, answer).groups
         if group.error_code:
             self._coordinator = None
-            raise for_code(group.error_code)(f"describing group {member.group!r}")
+            refused = for_code(group.error_code)(f"describing group {member.group!r}")
+            raise name_permission(refused, "DESCRIBE", group=member.group)
         for found in group.members:
             if found.member_id == member.member_id and group.group_state == "Stable":
                 topics = found.assignment.topic_partitions

@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from logeion.wire import apis, errors
 
+from ..permissions import name_permission
 from ..positions import TopicPartition
 from .classic_membership import Change
 
@@ -97,7 +98,8 @@ class ConsumerMembership:
         """Takes in the answer to a heartbeat. Raises KafkaError (see ``refused``)."""
         if answer.error_code:
             kind = errors.for_code(answer.error_code)
-            raise kind(answer.error_message or f"heartbeat in group {self.group!r}")
+            refused = kind(answer.error_message or f"heartbeat in group {self.group!r}")
+            raise name_permission(refused, "READ", topic=self.topics, group=self.group)
         self.member_id = answer.member_id or self.member_id
         self.generation = answer.member_epoch
         self.heartbeat_s = answer.heartbeat_interval_ms / 1000

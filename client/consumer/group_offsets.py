@@ -17,7 +17,8 @@ from logeion.wire.fields import Struct
 
 from ..errors import ClientError
 from ..net.cluster import Cluster
-from ..net.coordinators import FIND_COORDINATOR, GROUP, find
+from ..net.coordinators import FIND_COORDINATOR, GROUP, find, find_operation
+from ..permissions import name_permission, needs_permission
 from ..positions import TopicPartition, by_topic
 from .scan import for_each
 
@@ -151,9 +152,10 @@ class GroupOffsets:
             for topic in answer.topics:
                 for partition in topic.partitions:
                     if partition.error_code:
-                        raise for_code(partition.error_code)(
+                        refused = for_code(partition.error_code)(
                             f"{topic.name}[{partition.partition_index}] of group {group!r}"
                         )
+                        raise name_permission(refused, "READ", topic=topic.name, group=group)
 
     # The coordinator
 
@@ -166,7 +168,8 @@ class GroupOffsets:
     async def ask_once(self, group: str, api_key: int, request: Struct, kind: type[R]) -> R:
         """The coordinator's answer. Does not retry."""
         if group not in self.coordinators:
-            self.coordinators[group] = await self._find(group)
+            with needs_permission(find_operation(api_key)):
+                self.coordinators[group] = await self._find(group)
         try:
             node, purpose = self.coordinators[group], self._purpose(group)
             answer = await self._cluster.call(api_key, request, node=node, purpose=purpose)
@@ -212,12 +215,15 @@ def _offsets_in(
     group: str, answer: apis.OffsetFetchResponse | apis.OffsetFetchResponseGroup
 ) -> dict[TopicPartition, CommittedOffset]:
     if answer.error_code:
-        raise for_code(answer.error_code)(f"the offsets of group {group!r}")
+        raise name_permission(for_code(answer.error_code)(f"the offsets of group {group!r}"), "DESCRIBE", group=group)
     found = {}
     for topic in answer.topics:
         for row in topic.partitions:
             if row.error_code:
-                raise for_code(row.error_code)(f"the offset of group {group!r} in {topic.name}[{row.partition_index}]")
+                refused = for_code(row.error_code)(
+                    f"the offset of group {group!r} in {topic.name}[{row.partition_index}]"
+                )
+                raise name_permission(refused, "DESCRIBE", topic=topic.name, group=group)
             if row.committed_offset >= 0:
                 found[TopicPartition(topic.name, row.partition_index)] = CommittedOffset(
                     row.committed_offset, row.metadata or "", row.committed_leader_epoch

@@ -37,6 +37,7 @@ from ..errors import ClientError, refusal
 from ..instance import REPORT_S, Progress, Seat
 from ..net.cluster import Cluster
 from ..net.retries import advise, backoff_s
+from ..permissions import name_permission, needs_permission
 from ..positions import Position, TopicPartition, are_ids
 from .classic_membership import ClassicMembership
 from .commits import Commits
@@ -396,7 +397,7 @@ class Member(abc.ABC):
                     error = refusal(partition.error_code, f"commit of {name}[{partition.partition_index}]")
                     if self._membership_moved(error):
                         self._coordinator = None
-                    raise error
+                    raise name_permission(error, "READ", topic=name, group=self._membership.group)
 
     def _membership_moved(self, error: KafkaError) -> bool:
         return error.name in ("NOT_COORDINATOR", "COORDINATOR_NOT_AVAILABLE")
@@ -801,7 +802,8 @@ class Member(abc.ABC):
         self, api_key: int, request: Struct, timeout_s: float | None = None, *, by_id: bool = False, purpose: str = ""
     ) -> Struct:
         if (node := self._coordinator) is None:
-            node = self._coordinator = await self._offsets.coordinator(self._membership.group)
+            with needs_permission("READ"):
+                node = self._coordinator = await self._offsets.coordinator(self._membership.group)
         try:
             return await self._cluster.call(
                 api_key, request, node=node, timeout_s=timeout_s, purpose=purpose or self._purpose, by_id=by_id

@@ -11,6 +11,7 @@ from logeion.wire.errors import KafkaError, OffsetOutOfRangeError, UnsupportedVe
 
 from ..net.cluster import Cluster
 from ..net.retries import advise
+from ..permissions import name_permission
 from ..positions import Position, TopicPartition
 
 OFFSET_FOR_LEADER_EPOCH = 23
@@ -90,8 +91,12 @@ class Resets:
                 if position.gone or position.next_fetch != offset:
                     continue
                 if partition.error_code:
-                    error = for_code(partition.error_code)(
-                        f"{_name(position.tp)}: the leader cannot compare its log with the records that were read"
+                    error = name_permission(
+                        for_code(partition.error_code)(
+                            f"{_name(position.tp)}: the leader cannot compare its log with the records that were read"
+                        ),
+                        "READ",
+                        topic=position.tp.topic,
                     )
                     if advise(error).retry:
                         trouble = error

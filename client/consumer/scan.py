@@ -19,6 +19,7 @@ from logeion.wire.records import batch_records
 from ..answers import prepare_decoder
 from ..errors import ClientError, refusal
 from ..net.cluster import Cluster
+from ..permissions import name_permission
 from ..positions import RECORDS_BYTES_MAX, Aborted, TopicPartition, are_ids
 
 FETCH = 1
@@ -131,7 +132,7 @@ class Scan:
             raise refusal(answer.error_code, where)
         for partition in (partition for answered in answer.responses for partition in answered.partitions):
             if partition.error_code:
-                raise refusal(partition.error_code, where)
+                raise name_permission(refusal(partition.error_code, where), "READ", topic=tp.topic)
             view = memoryview(cast(bytes, partition.records or b""))
             if any(header.next_offset > offset for _, header in iter_headers(view)):
                 return view, Aborted(

@@ -9,6 +9,7 @@ from logeion.wire.errors import OffsetOutOfRangeError, UnknownTopicOrPartitionEr
 
 from ..net.cluster import Cluster
 from ..net.metadata import TopicInfo
+from ..permissions import needs_permission
 from ..positions import TopicPartition
 from .consumer import EARLIEST, LATEST, Consumer
 from .controls import Controls
@@ -32,7 +33,8 @@ class Starts:
         """Notes which partitions exist at the consumer's start, to recognise those that are added later."""
         for topic in topics:
             try:
-                info = await self._cluster.topic(topic, fresh=fresh)
+                with needs_permission("READ"):
+                    info = await self._cluster.topic(topic, fresh=fresh)
             except UnknownTopicOrPartitionError:
                 log.warning("%s waits for topic %r, which does not exist yet: check the topic's name", self._who, topic)
             else:

@@ -15,6 +15,7 @@ from ..consumer.consumer import EARLIEST, LATEST, list_offsets
 from ..consumer.scan import Scan
 from ..errors import refusal
 from ..net.cluster import Cluster
+from ..permissions import name_permission
 from ..positions import RECORDS_BYTES_MAX, TopicPartition
 from .applied import Applied, Event
 from .outbox import now_ms
@@ -35,7 +36,7 @@ def find_loss(cluster: Cluster, sql: Sql, group: str, tp: TopicPartition, commit
             leader = cluster.metadata.leader(*tp)
             answer = (await list_offsets(cluster, leader, {tp.topic: [tp.partition]}, timestamp))[tp]
             if answer.error_code:
-                raise refusal(answer.error_code, f"{tp.topic}[{tp.partition}]")
+                raise name_permission(refusal(answer.error_code, f"{tp.topic}[{tp.partition}]"), "READ", topic=tp.topic)
             return answer.offset
 
         return run(cluster.retrying(ask, what=f"the offsets of {tp.topic}[{tp.partition}]"))

@@ -9,12 +9,13 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from typing import Any, TypeVar, cast
 
 from logeion.wire.apis import MetadataRequest, MetadataRequestTopic, MetadataResponse
-from logeion.wire.errors import ConfigError, LogeionError
+from logeion.wire.errors import ConfigError, LogeionError, TopicAuthorizationFailedError, UnknownTopicOrPartitionError
 from logeion.wire.fields import Struct
 
 from .. import clock, figures
 from ..errors import ClosedError, ConnectError, ConnectionLostError, DeadlineError
 from ..forks import closed_here, not_picklable, of_the_parent, watch
+from ..permissions import name_permission
 from ..profiles import with_profile
 from ..security import PLAINTEXT, Security
 from ..settings import ClientSettings, cluster_settings
@@ -214,6 +215,23 @@ class Cluster:
             self._refreshing[key] = task
             task.add_done_callback(lambda done: self._forget_refresh(key, done))
         await _shared(task)
+        if auto_create and key:
+            await self._name_writers_permissions(key)
+
+    async def _name_writers_permissions(self, names: frozenset[str]) -> None:
+        """Only writers create topics. A refused creation has the code of a hidden topic, so this asks without one."""
+        failed = {name: self.metadata.failed.get(name) for name in sorted(names)}
+        refused = {name: error for name, error in failed.items() if isinstance(error, TopicAuthorizationFailedError)}
+        if not refused:
+            return
+        topics, missing = [MetadataRequestTopic(name=name) for name in refused], []
+        with contextlib.suppress(LogeionError):
+            request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
+            answer = cast(MetadataResponse, await self.call(METADATA, request))
+            missing = [topic.name for topic in answer.topics if topic.error_code == UnknownTopicOrPartitionError.code]
+        for name, error in refused.items():
+            if name in self.metadata.failed:
+                self.metadata.failed[name] = name_permission(error, "CREATE" if name in missing else "WRITE")
 
     def _forget_refresh(self, key: frozenset[str] | None, done: asyncio.Task[None]) -> None:
         if self._refreshing.get(key) is done:

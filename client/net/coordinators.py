@@ -8,13 +8,16 @@ from typing import Any, cast
 from logeion.wire.apis import APIS, FindCoordinatorRequest, FindCoordinatorResponse
 from logeion.wire.errors import (
     CoordinatorNotAvailableError,
+    KafkaError,
     NotCoordinatorError,
     OperationNotAttemptedError,
+    TransactionalIdAuthorizationFailedError,
     for_code,
 )
 from logeion.wire.fields import Struct
 
-from ..errors import ClientError
+from ..errors import ClientError, refusal
+from ..permissions import Operation, name_permission
 from .addresses import Address
 from .cluster import Cluster
 
@@ -31,9 +34,18 @@ async def find(cluster: Cluster, key_type: int, key: str) -> int:
     answer = cast(FindCoordinatorResponse, await cluster.call(FIND_COORDINATOR, request))
     found = answer.coordinators[0] if answer.coordinators else answer
     if found.error_code:
-        raise for_code(found.error_code)(found.error_message or f"the coordinator of {NOUNS[key_type]} {key!r}")
+        error = refusal(found.error_code, f"the coordinator of {NOUNS[key_type]} {key!r}", found.error_message)
+        raise name_permission(error, "DESCRIBE", group=key, transactional_id=key)
     cluster.metadata.brokers.setdefault(found.node_id, Address(found.host, found.port))
     return found.node_id
+
+
+def find_operation(api_key: int) -> Operation:
+    """The operation on a group or a topic that this request to a coordinator needs."""
+    api = APIS[api_key].name
+    if "Describe" in api or api == "OffsetFetch":
+        return "DESCRIBE"
+    return "DELETE" if "Delete" in api else "WRITE" if api == "AddPartitionsToTxn" else "READ"
 
 
 def raise_first(codes: Iterable[tuple[int, str]]) -> None:
@@ -69,9 +81,19 @@ class Coordinator:
             except (ClientError, NotCoordinatorError, CoordinatorNotAvailableError):
                 self.node = -1
                 raise
+            except KafkaError as error:
+                raise self._name_permission(error, api_key, request) from error.__cause__
             return cast(Struct, answer)
 
         return await self._cluster.retrying(attempt, what=f"{api} for {self._name}", deadline_s=self._deadline_s)
+
+    def _name_permission(self, error: KafkaError, api_key: int, request: Struct) -> KafkaError:
+        operation, key = find_operation(api_key), self._key[1]
+        if isinstance(error, TransactionalIdAuthorizationFailedError) and operation != "DESCRIBE":
+            operation = "WRITE"
+        topics = tuple(getattr(request, "subscribed_topic_names", None) or ())
+        group, transactional_id = getattr(request, "group_id", key), getattr(request, "transactional_id", key)
+        return name_permission(error, operation, topic=topics, group=group, transactional_id=transactional_id)
 
     async def _send(self, api_key: int, request: Struct, newest: int | None) -> Any:
         if self.node < 0:

@@ -7,6 +7,8 @@ import msgspec
 from logeion.wire import errors
 from logeion.wire.apis import MetadataResponse
 
+from ..errors import refusal
+from ..permissions import name_permission
 from .addresses import Address
 
 
@@ -67,9 +69,8 @@ class Metadata:
             name = topic.name or ""
             if topic.error_code:
                 self.topics.pop(name, None)
-                self.failed[name] = errors.for_code(topic.error_code)(
-                    f"topic {name!r}: {errors.for_code(topic.error_code).__doc__}"
-                )
+                error = refusal(topic.error_code, f"topic {name!r}")
+                self.failed[name] = name_permission(error, "DESCRIBE", topic=name)
                 continue
             self.failed.pop(name, None)
             known = self.topics.get(name)

@@ -17,7 +17,13 @@ from logeion.wire.apis import (
     ProduceResponse,
     TopicProduceData,
 )
-from logeion.wire.errors import KafkaError, LogeionError, MessageTooLargeError, for_code
+from logeion.wire.errors import (
+    ClusterAuthorizationFailedError,
+    KafkaError,
+    LogeionError,
+    MessageTooLargeError,
+    for_code,
+)
 from logeion.wire.fields import Struct
 
 from .. import clock
@@ -27,6 +33,7 @@ from ..net.backoff import Troubles
 from ..net.cluster import ONE_LOOP, Cluster
 from ..net.connection import Connection
 from ..net.retries import advise, backoff_s
+from ..permissions import Permission, add_permission, name_permission
 from .accumulator import Accumulator, OutgoingBatch, Slot
 from .failures import CAUSES, Failures
 from .placement import Placement
@@ -271,6 +278,11 @@ class Sender:
             answer = await self._cluster.retrying(
                 ask, what="a producer id", deadline_s=self._accumulator.delivery_timeout_s
             )
+        except ClusterAuthorizationFailedError as error:
+            # The permission to write any topic is enough for a producer id.
+            topics = tuple(sorted({batch.topic for batch in self._accumulator.unsettled()}))
+            self._accumulator.fail_all(add_permission(error, Permission("WRITE", "topic", topics)))
+            self._release()
         except LogeionError as error:
             self._accumulator.fail_all(error)
             self._release()
@@ -494,10 +506,14 @@ class Sender:
             elif entry.error_code:
                 kind = for_code(entry.error_code)
                 message = entry.error_message or (kind.__doc__ or "").strip()
-                self._settle_failure(batch, kind(f"{batch.topic}[{batch.partition}]: {message}"))
+                error = kind(f"{batch.topic}[{batch.partition}]: {message}")
+                self._settle_failure(batch, self._name_permission(error, batch.topic))
             else:
                 self._accumulator.succeeded(batch, entry.base_offset, entry.log_append_time_ms)
         return large
+
+    def _name_permission(self, error: KafkaError, topic: str) -> KafkaError:
+        return name_permission(error, "WRITE", topic=topic)
 
     async def _settle_large(self, batches: list[OutgoingBatch]) -> None:
         """Cuts batches to their topics' limits, which are looked up once. A batch of one record fails."""

@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 
 from logeion.wire.apis import ProduceRequest
-from logeion.wire.errors import IllegalGenerationError, LogeionError, StaleMemberEpochError
+from logeion.wire.errors import IllegalGenerationError, KafkaError, LogeionError, StaleMemberEpochError
 from logeion.wire.fields import Struct
 
 from .. import clock
@@ -21,6 +21,7 @@ from ..errors import (
 )
 from ..net.cluster import Cluster
 from ..net.connection import Connection
+from ..permissions import name_permission
 from ..positions import TopicPartition
 from .accumulator import Slot
 from .failures import Failures
@@ -234,6 +235,9 @@ class TransactionSender(Sender):
             await self._ask.add_partitions(slots)
         except LogeionError as error:
             self.fail(error)
+
+    def _name_permission(self, error: KafkaError, topic: str) -> KafkaError:
+        return name_permission(error, "WRITE", topic=topic, transactional_id=self.state.transactional_id)
 
     def _produce(self, connection: Connection, request: ProduceRequest) -> asyncio.Future[Struct]:
         request.transactional_id = self.state.transactional_id

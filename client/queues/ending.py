@@ -21,6 +21,7 @@ from ..admin.queues import Backlog
 from ..consumer.consumer import list_offsets
 from ..errors import refusal
 from ..net.cluster import Cluster
+from ..permissions import name_permission
 from ..positions import TopicPartition
 from .locks import Lock
 from .machine import ROUND_MS
@@ -121,6 +122,6 @@ class Ending:
             rows = await list_offsets(self._cluster, node, {topic: numbers}, LATEST, isolation=int(committed))
             for tp, row in rows.items():
                 if row.error_code:
-                    raise refusal(row.error_code, f"{topic}[{tp.partition}]")
+                    raise name_permission(refusal(row.error_code, f"{topic}[{tp.partition}]"), "READ", topic=topic)
                 ends[tp] = row.offset
         return ends

@@ -18,6 +18,7 @@ from logeion.wire.reasons import Reason
 from ..errors import LockLostError, refusal, said
 from ..net.backoff import Troubles
 from ..net.retries import advise
+from ..permissions import name_permission
 from .locks import Lock, LockReader, Source
 from .running import RunningJobs
 from .session import BrokerSession, Flight
@@ -243,7 +244,7 @@ class WorkerMachine:
         """Takes a broker's answer."""
         session = self._sessions[flight.node]
         if answer.error_code:
-            self.failed(flight, refusal(answer.error_code, f"group {self._group!r}", answer.error_message), now)
+            self.failed(flight, self._make_error(answer.error_code, answer.error_message), now)
             return
         if flight.request.share_session_epoch == apis.CLOSE_SHARE_SESSION:
             self._end_session(session, "the queue was closed while the job ran")
@@ -262,7 +263,7 @@ class WorkerMachine:
             else:
                 code, message = (0, None) if entry is None else (entry.error_code, entry.error_message)
             if source in flight.acknowledged:
-                error = refusal(code, f"group {self._group!r}", message) if code else None
+                error = self._make_error(code, message, source) if code else None
                 self._acknowledged(session, flight.acknowledged[source], error, now)
             if isinstance(entry, apis.ShareFetchPartitionData):
                 self._fetched(session, source, entry, now)
@@ -294,10 +295,16 @@ class WorkerMachine:
                 return session.fetch(room, self._max_bytes, wait_ms, now)
         return None
 
+    def _make_error(self, code: int, message: str | None, source: Source | None = None) -> LogeionError:
+        where = f"{source.topic}[{source.partition}] of " if source else ""
+        error = refusal(code, f"{where}group {self._group!r}", message)
+        if "the WRITE permission" in str(error):  # the broker names the dead-letter topic
+            return error
+        return name_permission(error, "READ", topic=source.topic if source else "", group=self._group)
+
     def _fetched(self, session: BrokerSession, source: Source, entry: apis.ShareFetchPartitionData, now: float) -> None:
         if entry.error_code:
-            where = f"{source.topic}[{source.partition}]"
-            self._pause(session, refusal(entry.error_code, where, entry.error_message), now)
+            self._pause(session, self._make_error(entry.error_code, entry.error_message, source), now)
         if not entry.acquired_records:
             return
         self._empty_fetches = 0

@@ -23,6 +23,7 @@ from ..net.backoff import Troubles
 from ..net.cluster import Cluster
 from ..net.connection import Connection
 from ..net.retries import advise
+from ..permissions import needs_permission
 from . import preparation
 from .hangs import report_hangs
 from .locks import Lock
@@ -309,7 +310,8 @@ class Worker:
     async def _prepare(self) -> None:
         for topic in self._topics:
             try:
-                await self._cluster.topic(topic, fresh=True)
+                with needs_permission("READ"):
+                    await self._cluster.topic(topic, fresh=True)
             except UnknownTopicOrPartitionError:
                 waits = "" if self.to_end else "; the worker waits for it"
                 log.warning("queue %r: there is no topic %r yet%s", self._group, topic, waits)

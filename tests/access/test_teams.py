@@ -145,7 +145,7 @@ def test_a_receipt_names_its_topic_only_if_the_plain_name_is_refused(guarded, cl
     topic_id, before, needed = asyncio.run(find_id()), list_groups(), {"group": "read", "transactional_id": "write"}
     produce("a")
     allow(needed, user="other")
-    assert "lacks the DESCRIBE permission" in produce("b", succeeds=False)
+    assert f"READ permission on group 'logeion-produce-{topic}." in produce("b", succeeds=False)
     broad = allow(needed)
     allow(needed, "logeion-produce-shop-")
     produce("ab")

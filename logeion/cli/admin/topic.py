@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -88,12 +89,12 @@ def create(
     for number in filter(str.isdecimal, names[1:]):
         raise click.UsageError(f"write -p {number} for the partitions; a topic named {number} must stand first")
     settings = setting_values(configs, "--config")
-    created: list[TopicInfo] = []
+    created: list[dict[str, object]] = []
     failed: list[CliError] = []
 
     async def work(cluster: Cluster) -> None:
         from logeion.client.admin.admin import Admin
-        from logeion.errors import KafkaError
+        from logeion.errors import KafkaError, TopicAuthorizationFailedError
 
         admin = Admin(cluster)
         for name in dict.fromkeys(names):
@@ -101,18 +102,23 @@ def create(
                 await admin.create_topic(
                     name, partitions=partitions or -1, replication_factor=replication_factor or -1, configs=settings
                 )
-                created.append(await admin.topic(name))
+                info = None
+                # The permission to create a topic does not include that to describe it.
+                with contextlib.suppress(TopicAuthorizationFailedError):
+                    info = await admin.topic(name)
             except KafkaError as error:
                 failed.append(as_cli_error(error))
                 continue
+            unknown: dict[str, object] = {"topic": name, "topic_id": None, "internal": False, "partitions": None}
+            created.append(_as_object(info) if info else unknown)
             if output != "json":
-                say(f"created {name} with {count(len(created[-1].partitions), 'partition')}")
+                say(f"created {name} with {count(len(info.partitions), 'partition')}" if info else f"created {name}")
 
     run_client(bootstrap, timeout_s, work)
     if output == "json" and len(names) > 1:
-        print_json([_as_object(info) for info in created])
+        print_json(created)
     elif output == "json" and created:
-        print_json(_as_object(created[0]))
+        print_json(created[0])
     raise_each(failed)
 
 

@@ -13,12 +13,13 @@ from logeion.client.admin.copies import copy_records, error_of
 from logeion.client.consumer.scan import AT_ONCE
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
+from logeion.client.permissions import Permission, add_permission, name_permission
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.batches import SEQUENCE_LIMIT
 from logeion.client.producer.record_bytes import BATCH_OVERHEAD, size_bound
 from logeion.wire import apis
 from logeion.wire.copies import RESTORE
-from logeion.wire.errors import for_code
+from logeion.wire.errors import ClusterAuthorizationFailedError, for_code
 from logeion.wire.records import Record, build_batch
 
 from . import archive, contents
@@ -36,7 +37,10 @@ async def new_producer(cluster: Cluster) -> tuple[int, int]:
         request = apis.InitProducerIdRequest(transactional_id=None)
         answer = cast(apis.InitProducerIdResponse, await cluster.call(INIT_PRODUCER_ID, request))
         if answer.error_code:
-            raise refusal(answer.error_code, "a producer id for the restore")
+            error = refusal(answer.error_code, "a producer id for the restore")
+            if isinstance(error, ClusterAuthorizationFailedError):
+                raise add_permission(error, Permission("WRITE", "topic"))
+            raise error
         return answer.producer_id, answer.producer_epoch
 
     return await cluster.retrying(ask, what="a producer id")
@@ -174,5 +178,8 @@ async def _produce(cluster: Cluster, tp: TopicPartition, batch: bytes) -> int:
     answer = cast(apis.ProduceResponse, await cluster.call(PRODUCE, request, node=cluster.metadata.leader(*tp)))
     result = answer.responses[0].partition_responses[0]
     if result.error_code:
-        raise for_code(result.error_code)(f"{tp.topic}-{tp.partition}: {result.error_message or 'a batch is refused'}")
+        refused = for_code(result.error_code)(
+            f"{tp.topic}-{tp.partition}: {result.error_message or 'a batch is refused'}"
+        )
+        raise name_permission(refused, "WRITE", topic=tp.topic)
     return result.base_offset

@@ -20,6 +20,7 @@ from logeion.client.admin.copies import can_copy, until_unmarked
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.consumer.scan import for_each
 from logeion.client.net.cluster import Cluster
+from logeion.client.permissions import needs_permission
 from logeion.client.positions import TopicPartition
 from logeion.log.config import TIERED, VALIDATION_CONFIGS, is_on
 from logeion.wire import apis
@@ -149,7 +150,8 @@ class Restore:
 
         async def ask() -> dict[str, str]:
             answer = cast(apis.CreateTopicsResponse, await self._admin.call(CREATE_TOPICS, request))
-            return {config.name: config.value or "" for config in checked_result(answer.topics[0]).configs or ()}
+            with needs_permission("CREATE", topic=answer.topics[0].name):
+                return {config.name: config.value or "" for config in checked_result(answer.topics[0]).configs or ()}
 
         settings = await self._cluster.retrying(ask, what=f"the settings of {topic.name}")
         if not settings:

@@ -14,13 +14,15 @@ from logeion.client.admin.admin import (
     SET,
     TOPIC_RESOURCE,
     Admin,
+    name_config_permission,
 )
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
+from logeion.client.permissions import name_permission, needs_permission
 from logeion.log.config import BROKER_NAMES
 from logeion.wire import apis
-from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError
+from logeion.wire.errors import SecurityDisabledError, UnsupportedVersionError, for_code
 
 from .archive import SavedSettings, Shared
 
@@ -66,7 +68,7 @@ async def _resources(admin: Admin, *kinds: int) -> list[tuple[int, str]]:
     answer = await admin.call(LIST_CONFIG_RESOURCES, apis.ListConfigResourcesRequest(list(kinds)))
     assert isinstance(answer, apis.ListConfigResourcesResponse)
     if answer.error_code:
-        raise refusal(answer.error_code, "the list of resources with settings")
+        raise name_permission(refusal(answer.error_code, "the list of resources with settings"), "DESCRIBE_CONFIGS")
     return [(resource.resource_type, resource.resource_name) for resource in answer.config_resources]
 
 
@@ -75,7 +77,10 @@ async def own_settings(admin: Admin, kind: int, name: str) -> SavedSettings:
     resource = apis.DescribeConfigsResource(resource_type=kind, resource_name=name, configuration_keys=None)
     answer = await admin.call(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
     assert isinstance(answer, apis.DescribeConfigsResponse)
-    own = [config for config in checked_result(answer.results[0]).configs if config.config_source == OWN_SOURCE[kind]]
+    with needs_permission("DESCRIBE_CONFIGS", topic=name, group=name):
+        own = [
+            config for config in checked_result(answer.results[0]).configs if config.config_source == OWN_SOURCE[kind]
+        ]
     values = {config.name: config.value for config in own if config.value is not None and THROTTLE not in config.name}
     return SavedSettings(kind, name, values)
 
@@ -111,7 +116,8 @@ async def write_settings(admin: Admin, saved: Shared, *, validate_only: bool = F
         request = apis.IncrementalAlterConfigsRequest([resource], validate_only)
         answer = await admin.call(INCREMENTAL_ALTER_CONFIGS, request)
         assert isinstance(answer, apis.IncrementalAlterConfigsResponse)
-        checked_result(answer.responses[0])
+        if code := answer.responses[0].error_code:
+            raise name_config_permission(for_code(code)(answer.responses[0].error_message or ""), resource)
 
 
 async def new_users(admin: Admin, saved: Shared) -> list[User]:

@@ -10,6 +10,7 @@ from logeion.client.consumer.scan import Scan, for_each
 from logeion.client.errors import refusal
 from logeion.client.net.cluster import Cluster
 from logeion.client.net.metadata import TopicInfo
+from logeion.client.permissions import name_permission
 from logeion.client.positions import TopicPartition, by_topic
 from logeion.wire.batch import BatchHeader, verify_crc
 
@@ -41,7 +42,8 @@ class SourceCluster:
             answer = await list_offsets(self.cluster, node, by_topic(some), which, isolation=int(committed))
             for tp, entry in answer.items():
                 if entry.error_code:
-                    raise refusal(entry.error_code, f"the offsets of {tp.topic}-{tp.partition}")
+                    refused = refusal(entry.error_code, f"the offsets of {tp.topic}-{tp.partition}")
+                    raise name_permission(refused, "READ", topic=tp.topic)
                 found[tp] = entry.offset
 
         async def ask_all() -> None:

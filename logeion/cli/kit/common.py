@@ -275,7 +275,9 @@ def raise_each(failed: Sequence[CliError]) -> None:
 
 def as_cli_error(error: Exception) -> CliError:
     """The CliError, with message, hint and exit code, for an error of the client."""
+    from logeion.cli.kit.refusals import name_command_permission
     from logeion.client.errors import ClientError, ConnectError, ConnectionLostError, DeadlineError, RegistryError, said
+    from logeion.client.permissions import get_permission
     from logeion.errors import KafkaError
 
     code = FAILED
@@ -300,7 +302,9 @@ def as_cli_error(error: Exception) -> CliError:
         elif error.name == "REQUEST_TIMED_OUT":
             code = TIMEOUT
         elif error.name.endswith("AUTHORIZATION_FAILED") or error.name == "SASL_AUTHENTICATION_FAILED":
-            code = NOT_AUTHORISED
+            code, error = NOT_AUTHORISED, name_command_permission(error)
+    if permission := get_permission(error):
+        hint = f"ask an administrator for `{permission.format_command()}`"
     return CliError(said(error), hint, code)
 
 

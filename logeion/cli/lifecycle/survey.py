@@ -12,6 +12,7 @@ from logeion.client.admin.admin import TOPIC_RESOURCE, Admin
 from logeion.client.admin.departures import again_if_a_broker_leaves
 from logeion.client.admin.operations import NodeState, Operations, PartitionState, Reassignment
 from logeion.client.net.cluster import Cluster
+from logeion.client.permissions import name_permission
 from logeion.client.positions import TopicPartition
 from logeion.errors import KafkaError, UnsupportedVersionError
 from logeion.wire.apis import ListConfigResourcesRequest, ListConfigResourcesResponse
@@ -157,5 +158,5 @@ async def list_all_topics(cluster: Cluster, node: int | None) -> set[str]:
         return set()
     answer = cast(ListConfigResourcesResponse, await cluster.call(LIST_CONFIG_RESOURCES, request, node=node))
     if answer.error_code:
-        raise for_code(answer.error_code)("the cluster refuses to list all topics")
+        raise name_permission(for_code(answer.error_code)("the cluster refuses to list all topics"), "DESCRIBE_CONFIGS")
     return {resource.resource_name for resource in answer.config_resources}

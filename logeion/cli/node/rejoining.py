@@ -12,6 +12,7 @@ from logeion.cli.kit.common import CliError
 from logeion.client.admin.operations import Operations, PartitionState
 from logeion.client.consumer.resets import OFFSET_FOR_LEADER_EPOCH
 from logeion.client.net.cluster import Cluster
+from logeion.client.permissions import name_permission
 from logeion.wire import apis
 from logeion.wire.errors import for_code
 
@@ -59,5 +60,8 @@ async def _end_of_epoch(cluster: Cluster, copy: Copy, leader: int) -> tuple[int,
     answer = cast(apis.OffsetForLeaderEpochResponse, await cluster.call(OFFSET_FOR_LEADER_EPOCH, request, node=leader))
     partition = answer.topics[0].partitions[0]
     if partition.error_code:
-        raise for_code(partition.error_code)(f"{copy.topic}-{copy.partition}: the leader cannot compare the two logs")
+        refused = for_code(partition.error_code)(
+            f"{copy.topic}-{copy.partition}: the leader cannot compare the two logs"
+        )
+        raise name_permission(refused, "DESCRIBE", topic=copy.topic)
     return partition.leader_epoch, partition.end_offset

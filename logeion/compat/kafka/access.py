@@ -19,6 +19,7 @@ from logeion.client.admin.access import (
     checked_result,
 )
 from logeion.client.arguments import checks_arguments
+from logeion.client.permissions import needs_permission
 from logeion.wire import acls as words
 from logeion.wire import apis, scram
 from logeion.wire.errors import for_code
@@ -151,7 +152,8 @@ class AccessCalls(ABC):
 
     def describe_acls(self, acl_filter: ACLFilter) -> tuple[list[ACL], type[Exception]]:
         """The selected ACLs, and ``NoError``. An error is raised."""
-        answer = checked_result(self._call(DESCRIBE_ACLS, apis.DescribeAclsRequest(*_fields(acl_filter))))
+        with needs_permission("DESCRIBE"):
+            answer = checked_result(self._call(DESCRIBE_ACLS, apis.DescribeAclsRequest(*_fields(acl_filter))))
         return [_acl(resource, entry) for resource in answer.resources for entry in resource.acls], NoError
 
     def create_acls(self, acls: Iterable[ACL]) -> dict[str, list[Any]]:
@@ -193,7 +195,9 @@ class AccessCalls(ABC):
         """The "error" and the "credential_infos" of these users, or of all users."""
         request = apis.DescribeUserScramCredentialsRequest([*map(apis.UserName, users or ())])
         found = {}
-        for row in checked_result(self._call(DESCRIBE_USERS, request)).results:
+        with needs_permission("DESCRIBE"):
+            answer = checked_result(self._call(DESCRIBE_USERS, request))
+        for row in answer.results:
             infos = [
                 {"mechanism": _mechanism(info.mechanism), "iterations": info.iterations}
                 for info in row.credential_infos

@@ -26,6 +26,7 @@ from logeion.client.arguments import checks_arguments
 from logeion.client.blocking.background import own_cluster
 from logeion.client.consumer.group_offsets import GroupOffsets
 from logeion.client.net.cluster import METADATA
+from logeion.client.permissions import Operation, name_permission
 from logeion.client.settings import ClientSettings, checked
 from logeion.wire import apis
 from logeion.wire.errors import KafkaError, for_code
@@ -216,7 +217,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             validate_only=validate_only,
         )
         answer = self._ask(CREATE_TOPICS, request)
-        _raise_first(answer["topics"], raise_errors)
+        _raise_first(answer["topics"], raise_errors, "CREATE")
         for topic in answer["topics"]:
             configs = topic.pop("configs", None)
             if configs:
@@ -252,7 +253,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
         )
         answer = self._ask(DELETE_TOPICS, request)
         answer["topics"] = answer.pop("responses")
-        _raise_first(answer["topics"], raise_errors)
+        _raise_first(answer["topics"], raise_errors, "DELETE")
         return answer
 
     def list_topics(self) -> list[str]:
@@ -296,7 +297,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             topics=topics, timeout_ms=timeout_ms or 30_000, validate_only=validate_only
         )
         answer = self._ask(CREATE_PARTITIONS, request)
-        _raise_first(answer["results"], raise_errors)
+        _raise_first(answer["results"], raise_errors, "ALTER")
         return answer
 
     def delete_records(
@@ -332,7 +333,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
                 resource_type=given.resource_type, resource_name=given.name, configuration_keys=keys
             )
             answer = self._ask(DESCRIBE_CONFIGS, apis.DescribeConfigsRequest(resources=[resource]))
-            _raise_first(answer["results"], True)
+            _raise_first(answer["results"], True, "DESCRIBE_CONFIGS")
             rows = {row.pop("name"): row for row in answer["results"][0]["configs"]}
             if config_filter != "all" and keys is None:
                 # 5 is Kafka's DEFAULT_CONFIG: a value that was never set (KIP-226).
@@ -364,7 +365,7 @@ class KafkaAdminClient(AccessCalls, TransactionCalls):
             )
             request = apis.IncrementalAlterConfigsRequest(resources=[resource], validate_only=validate_only)
             answer = self._ask(INCREMENTAL_ALTER_CONFIGS, request)
-            _raise_first(answer["responses"], True)
+            _raise_first(answer["responses"], True, "ALTER_CONFIGS")
             found.setdefault(given.resource_type.name.lower(), {})[given.name] = "OK"
         return found
 
@@ -423,10 +424,12 @@ def _as_tp(tp: Iterable[Any]) -> TopicPartition:
     return TopicPartition(*tp)
 
 
-def _raise_first(rows: Iterable[Mapping[str, Any]], really: bool) -> None:
+def _raise_first(rows: Iterable[Mapping[str, Any]], really: bool, operation: Operation) -> None:
     for row in rows:
         if really and row["error_code"]:
-            raise for_code(row["error_code"])(row.get("error_message") or f"{row}")
+            error = for_code(row["error_code"])(row.get("error_message") or f"{row}")
+            name = row.get("name") or row.get("resource_name") or ""
+            raise name_permission(error, operation, topic=name, group=name)
 
 
 def _plain(value: Any) -> Any:
