@@ -2,7 +2,7 @@
 
 The highest produce rate is measured first, on a compacted topic that is never due. The size has levelled off if its
 peak in the last third of the time is at most a quarter above that in the middle third. Steady growth would give half.
-For a short run: `--seconds 60 --keys 100000 --segment-mb 8`.
+A compaction begins about every 15 s, so a run of under two minutes can fail by chance.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from bench.harness import report
-from bench.harness.systems import SYSTEMS, source_tree
+from bench.harness.systems import SYSTEMS, build_in, source_tree
 from bench.loads.keyed import BATCH_RECORDS, build_batches, create_compacted, send_batches
 from tests.harness.raw_client import RawClient
 from tests.harness.tools import ROOT
@@ -82,8 +82,9 @@ def main() -> None:
         create_compacted(client, "overwritten", batches[0], {"segment.bytes": str(options.segment_mb << 20)})
         (segment,) = Path(scratch).glob("**/overwritten-0/*.log")
         carried, peaks = overwrite(client, segment.parent, batches, highest * options.share, options.seconds)
-        warnings = peer.log.read_text().count("cannot keep up")
+        build, warnings = build_in(peer.log), peer.log.read_text().count("cannot keep up")
     rows = [
+        ["the node's build", build],
         ["highest rate, records/s", highest * BATCH_RECORDS],
         ["overwrites, records/s", carried * BATCH_RECORDS],
         ["written, MB", carried * options.seconds * len(batches[0]) / 1e6],

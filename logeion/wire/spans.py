@@ -26,11 +26,14 @@ def pages(body: memoryview, header: BatchHeader) -> Iterator[list[Span]]:
 
 def begin_record(out: bytearray, timestamp_delta: int, offset_delta: int, rest: int) -> None:
     """Append the start of a record. The ``rest`` bytes from the key's length on must follow."""
-    head = bytearray(1)
-    put_varint(head, timestamp_delta)
-    put_varint(head, offset_delta)
-    put_varint(out, len(head) + rest)
-    out += head
+    put_varint(out, 1 + _measure_varint(timestamp_delta) + _measure_varint(offset_delta) + rest)
+    out.append(0)
+    put_varint(out, timestamp_delta)
+    put_varint(out, offset_delta)
+
+
+def _measure_varint(value: int) -> int:
+    return (value if value >= 0 else ~value).bit_length() // 7 + 1
 
 
 def parts(batch: memoryview, header: BatchHeader) -> Iterator[tuple[memoryview, BatchHeader]]:
