@@ -19,7 +19,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.harness import results
-from bench.harness.processes import Meter
+from bench.harness.processes import Meter, cpu_seconds, jit_seconds
 from bench.harness.rounds import Figures, finish, in_turn, parser_for
 from bench.harness.systems import SYSTEMS, source_tree
 from bench.loads.keyed import build_batches, create_compacted, send_batches
@@ -63,19 +63,24 @@ def has_shrunk(segment: Path, size: int) -> bool:
         return False
 
 
+def read_cpu(peer: Peer) -> float:
+    """The seconds so far, without those of a JIT compiler."""
+    return cpu_seconds(peer.process.pid) - jit_seconds(peer.process.pid)
+
+
 def measure(peer: Peer, topic: str, load: Load) -> Figures:
     with RawClient(peer.bootstrap, timeout_s=WITHIN_S) as client:
         create_compacted(client, topic, load.batches[0])
-        whole = Meter(peer.process.pid)
+        whole, before = Meter(peer.process.pid), read_cpu(peer)
         send_batches(client, topic, load.batches[1:])
-        produce_s = whole.seconds()
+        filled = read_cpu(peer)
         (segment,) = peer.log.parent.glob(f"**/{topic}-0/*.log")
         size = segment.stat().st_size
         send_batches(client, topic, build_batches([load.records], time.time_ns() // 10**6))
     until(partial(has_shrunk, segment, size), WITHIN_S, f"the compaction of {segment}", pause_s=0.1)
     figures = {
-        "produce µs": produce_s / load.records * 1e6,
-        "compaction µs": (whole.seconds() - produce_s) / load.records * 1e6,
+        "produce µs": (filled - before) / load.records * 1e6,
+        "compaction µs": (read_cpu(peer) - filled) / load.records * 1e6,
         "JIT %": whole.jit_percent(),
     }
     load.check(segment.read_bytes())
