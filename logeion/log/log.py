@@ -441,6 +441,7 @@ class Log:
 
     def note_synced(self, handle: SyncHandle) -> int:
         """Take note of a sync that has succeeded; returns the synced end."""
+        self.segment_files.ownership.check()
         if handle.generation != self.generation or self.failed is not None:
             return self.synced_end
         self.segment_files.note_synced(handle.sealed)
@@ -468,6 +469,7 @@ class Log:
         from being opened again until an operator accepts the cut. The cut deletes what was appended since the start and
         never synced. The other records are checked and written again, as far as they can still be read.
         """
+        self.segment_files.ownership.check()
         self.durability.fail_sync(error)
 
     def rest(self) -> bool:
@@ -591,6 +593,7 @@ class Log:
 
     def configure(self, config: LogConfig) -> None:
         """Use this configuration from now on."""
+        self.segment_files.ownership.check()
         if config.flush == "ack" and self.config.flush != "ack" and self.durability.doubt is not None:
             # Until now no record waited for a sync. Now bytes in doubt must be written and synced again, and a sync
             # that is already under way must not count for them.

@@ -1,6 +1,6 @@
 """Finds TypeErrors in the logs of nodes. Compiled code checks annotations, and a restart hides such an error.
 
-A sync in the event loop of a worker or a Gateway counts too.
+A sync in the event loop of a worker or a Gateway counts too, and so does the use of a log beside its disk job.
 """
 
 from __future__ import annotations
@@ -19,8 +19,13 @@ from logeion.log.disk import loop_guard
 SIGN = re.compile(
     r"\bTypeError\b| object expected; got |attribute '\w+' of '\w+' undefined|allegedly unreachable"
     r"|actor exited .* signal=(4|6|7|8|11)\b"
-    f"|{loop_guard.WARNING}"
+    f"|{loop_guard.WARNING}|{loop_guard.RACE_WARNING}"
 )
+
+
+def refuse_race(directory: str) -> None:
+    """Takes the place of ``loop_guard.report_race`` in the tests' own process."""
+    raise AssertionError(f"{loop_guard.RACE_WARNING}: {directory}")
 
 
 class Logs:
@@ -62,7 +67,10 @@ def watched() -> Iterator[Logs]:
         logs.follow(launcher.log, lambda: launcher.process is None or launcher.process.returncode is not None)
         launch(launcher, command, **options)
 
-    with mock.patch.object(Launcher, "launch", launch_watched):
+    with (
+        mock.patch.object(Launcher, "launch", launch_watched),
+        mock.patch.object(loop_guard, "report_race", refuse_race),
+    ):
         try:
             yield logs
         finally:

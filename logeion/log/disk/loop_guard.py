@@ -1,6 +1,8 @@
 """Reports a sync in an event loop that serves clients (docs/design/storage.md#where-an-fsync-runs).
 
-The report is a warning in the node's log. It fails any test that has started the node.
+It also reports the use of a log that a disk job has (docs/design/storage.md#disk-jobs).
+
+A report is a warning in the node's log. It fails any test that has started the node.
 """
 
 from __future__ import annotations
@@ -16,6 +18,7 @@ log: logging.Logger = logging.getLogger(__name__)
 T = TypeVar("T")
 
 WARNING = "a sync has blocked the event loop"
+RACE_WARNING = "a log was used beside its disk job"
 
 # The threads that must not sync, and those that are within ``exempt``.
 _watched: set[int] = set()
@@ -31,8 +34,7 @@ def note_sync() -> None:
     """The calling thread is about to sync. Only the first such sync is reported."""
     if get_ident() in _watched and not is_exempt():
         _watched.discard(get_ident())
-        callers = " > ".join(frame.name for frame in traceback.extract_stack(limit=16))
-        log.warning("%s in %s; no data is at risk, but please report this", WARNING, callers)
+        log.warning("%s in %s; no data is at risk, but please report this", WARNING, _name_callers())
 
 
 def exempt(call: Callable[[], T]) -> T:
@@ -48,3 +50,12 @@ def exempt(call: Callable[[], T]) -> T:
 def is_exempt() -> bool:
     """Whether the calling thread is within ``exempt``."""
     return get_ident() in _exempt
+
+
+def report_race(directory: str) -> None:
+    """The caller uses this log, although a disk job has it. Tests replace this function by one that raises."""
+    log.warning("%s: %s in %s; please report this", RACE_WARNING, directory, _name_callers())
+
+
+def _name_callers() -> str:
+    return " > ".join(frame.name for frame in traceback.extract_stack(limit=17)[:-1])

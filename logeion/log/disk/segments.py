@@ -14,6 +14,7 @@ from logeion.wire.errors import OffsetOutOfRangeError, StorageError
 
 from ..formats import names
 from .files import Data
+from .ownership import Ownership
 from .segment import Placed, Segment
 from .store import Store
 
@@ -36,6 +37,7 @@ class Segments:
     ) -> None:
         """All records below ``synced`` are on the device."""
         self.store: Store = store
+        self.ownership: Ownership = Ownership(store.directory)
         self.start: int = min(start, end)
         self.end: int = end
         self.floor: int = floor
@@ -61,6 +63,7 @@ class Segments:
 
     def position_of(self, offset: int) -> tuple[int, int]:
         """See ``Log.position_of``."""
+        self.ownership.check()
         if offset == self.end:
             return self.active.base, self.active.size
         if not self.local_start <= offset < self.end:

@@ -51,6 +51,7 @@ def find_timestamp(log: Log, offset: int) -> int:
 
     Only headers are read. So the result is the batch's newest timestamp.
     """
+    log.segment_files.ownership.check()
     for batch in islice(_batches(log, 0, offset), HEADERS):
         if batch is not None and not batch[2].is_control:
             return batch[2].max_timestamp

@@ -62,6 +62,7 @@ class RecordsEnd:
 
     def search(self, now: float, may_read: MayRead = lambda *_: True) -> int:
         """Read a bounded part of the log; returns ``offset``. The next call goes on from there."""
+        self._log.segment_files.ownership.check()
         left, self.searched_at = HEADERS, now
         if self._from != self._top:
             self._from = self._offset = self._top

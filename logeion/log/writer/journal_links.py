@@ -65,6 +65,7 @@ class JournalLinks:
 
     def leave(self) -> None:
         """Write no further entries."""
+        self._segments.ownership.check()
         if self._link is not None and self.journal is not None:
             self.spent[self._link] = self._end
             self.journal.left(self._link)
@@ -98,6 +99,7 @@ class JournalLinks:
 
         A power cut may bring a link back until the directory is synced. Raises ``StorageError``.
         """
+        self._segments.ownership.check()
         if self._previous is not None and self._previous[1] <= stored_end:
             self._spend_previous()
         for link in [link for link, end in self.spent.items() if end <= stored_end]:
@@ -129,6 +131,7 @@ class JournalLinks:
 
     def link_next(self, journal: Journal) -> None:
         """Link to the next journal, just before a sync of the segment. Raises ``StorageError``."""
+        self._segments.ownership.check()
         if self._link is not None and self._next is None:
             self._next, self._next_durable = (journal.link(self._store, self._link.segment), journal), False
 
@@ -144,6 +147,7 @@ class JournalLinks:
 
     def switch(self) -> bool:
         """Write further entries to the next journal. Returns False if the log has no durable link to it."""
+        self._segments.ownership.check()
         if self._next is None or not self._next_durable:
             return False
         assert self._link is not None and self.journal is not None
@@ -196,6 +200,7 @@ class JournalLinks:
 
     def entry(self) -> Entry:
         """The entry for all that was appended. ``fits`` must hold."""
+        self._segments.ownership.check()
         assert self._link is not None
         end = self._segments.end
         entry = Entry(self._link.number, self._position, end, b"".join(self._appended))
@@ -205,5 +210,6 @@ class JournalLinks:
 
     def note_synced(self, entry: Entry) -> None:
         """The journal has the last entry on the device. That does not count if the log was cut meanwhile."""
+        self._segments.ownership.check()
         if self._generation == self._segments.generation and self._durability.failed is None:
             self._durability.note_durable(entry.end)

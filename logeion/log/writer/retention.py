@@ -86,6 +86,7 @@ class Retention:
         The segments between are not read. Each of them becomes the first before it can hold back retention.
         ``remote_ms`` comes from the store's manifest, because the log's own figure includes deleted records.
         """
+        self._segments.ownership.check()
         if not config.delete or config.retention_ms < 0:
             return -1
         ends = (self._segments.by_base.peekitem(0)[1], self._segments.active)

@@ -59,6 +59,7 @@ class StateFiles:
         They must survive a crash of the process, not of the host. After a host crash an older state may come back. Its
         offsets are lower, which does no harm. Only after a cut they may be higher: see ``write_lower``.
         """
+        self._segments.ownership.check()
         try:
             self._put(self._segments.start, self._segments.floor)
         except StorageError as error:

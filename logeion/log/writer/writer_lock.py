@@ -33,6 +33,7 @@ class WriterLock:
 
     def check_usable(self) -> None:
         """Open the log's files if it has rested. Raises the ``StorageError`` that fenced the log, or that of a file."""
+        self._segments.ownership.check()
         if self._durability.failed is not None:
             raise self._durability.failed
         self._used = True
@@ -44,6 +45,7 @@ class WriterLock:
 
     def was_used(self) -> bool:
         """Whether the log was used since the last call."""
+        self._segments.ownership.check()
         used, self._used = self._used, False
         return used
 

@@ -25,6 +25,8 @@ from logeion.actors.storage.shell import LogShell
 from logeion.actors.tree.log_figures import described
 from logeion.log.disk import loop_guard
 from logeion.log.disk.files import Files
+from logeion.log.disk.loop_guard import report_race
+from logeion.log.reading.lookup import find_timestamp
 from logeion.wire.errors import KafkaStorageError
 from tests.actors.partition.test_leader import TOPIC, append, batch
 from tests.actors.runtime.test_resident import House
@@ -89,6 +91,33 @@ async def test_only_the_actor_of_the_job_waits_and_its_requests_keep_their_order
     house.disk_answers.set()
     assert (await house.trim).low_watermark == 1
     assert [(await answer).base_offset for answer in waiting] == [1, 2, 3]
+
+
+@pytest.mark.anyio
+async def test_a_log_refuses_other_threads_until_its_job_has_ended(house: Trimming) -> None:
+    log = house.slow.shell.serving.log
+    uses = (
+        log.roll,
+        log.links.give_up,
+        log.rest,
+        partial(log.advance_high_watermark, 1),
+        partial(find_timestamp, log, 1),
+    )
+    for use in uses:
+        with pytest.raises(AssertionError, match=loop_guard.RACE_WARNING):
+            use()
+    for asked in DescribeLogs(), DescribeLogs(warnings=True), DescribeLogs(times_of=[(TOPIC, 0, 0)]):
+        described([house.slow], asked)
+    house.disk_answers.set()
+    await house.trim
+    await house.until(lambda: not house.slow.loop.suspended)
+    for use in uses:
+        use()
+
+
+def test_a_node_reports_a_race_by_a_line_that_fails_a_test(caplog: pytest.LogCaptureFixture) -> None:
+    report_race("/data/orders-0")
+    assert type_errors.SIGN.search(caplog.text) and "test_a_node_reports_a_race" in caplog.text
 
 
 @pytest.mark.anyio

@@ -7,8 +7,10 @@ import random
 from msgspec.structs import replace
 
 from logeion.actors.storage import journal_syncs, sync_machine
+from logeion.log.disk import loop_guard
 from logeion.log.formats import producer_snapshot
 from logeion.log.restart import durability, snapshots
+from tests.harness.type_errors import refuse_race
 from tests.sim.world.world import Settings
 
 # The shortest and the longest sync of a cloud disk.
@@ -49,8 +51,8 @@ def _plan_late_turn(syncs: journal_syncs.JournalSyncs, waits: int) -> None:
 
 
 def constants_of(settings: Settings) -> list[tuple[object, str, object]]:
-    """The product's constants that let logs and journals grow old within a seed."""
-    found: list[tuple[object, str, object]] = []
+    """The product's constants that let logs and journals grow old within a seed, and the strict guard of disk jobs."""
+    found: list[tuple[object, str, object]] = [(loop_guard, "report_race", refuse_race)]
     if size := settings.checkpoint_bytes:
         found += [(durability, "CHECKPOINT_BYTES", size), (durability, "SAVE_BYTES", size // 4)]
         found += [(snapshots, "CHECKPOINT_BATCHES", 8), (producer_snapshot, "PIECE_PRODUCERS", 1)]

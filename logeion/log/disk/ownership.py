@@ -1,0 +1,45 @@
+"""Which thread may use a log. The log has no locks, so a disk job must be its only user."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from threading import get_ident
+from typing import Final
+
+from . import loop_guard
+
+# In place of a thread's id: no disk job has the log; a job has it, but its work does not run.
+ANY_THREAD: Final = 0
+NO_THREAD: Final = -1
+
+
+class Ownership:
+    """From ``lend`` to ``take_back``, only the work in ``run`` passes ``check``.
+
+    That needs no real race, so it also holds in the simulator, which has one thread.
+    """
+
+    def __init__(self, directory: str) -> None:
+        self._directory = directory
+        self._thread: int = ANY_THREAD
+
+    def lend(self) -> None:
+        """A disk job begins."""
+        self._thread = NO_THREAD
+
+    def run(self, work: Callable[[], object]) -> object:
+        """Do the job's work in the calling thread."""
+        self._thread = get_ident()
+        try:
+            return work()
+        finally:
+            self._thread = NO_THREAD
+
+    def take_back(self) -> None:
+        """The disk job has ended."""
+        self._thread = ANY_THREAD
+
+    def check(self) -> None:
+        """The caller is about to change the log, or to search its segments."""
+        if self._thread != ANY_THREAD and self._thread != get_ident():
+            loop_guard.report_race(self._directory)
