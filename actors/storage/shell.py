@@ -17,17 +17,18 @@ from logeion.log.disk import loop_guard
 from logeion.log.disk.store import DamageError, Store
 from logeion.log.formats import names
 from logeion.log.log import Log
-from logeion.log.restart.opening import is_young, topic_id_in
+from logeion.log.restart.opening import is_young, topic_id_in, was_appending
 from logeion.wire.errors import CorruptMessageError, KafkaStorageError, StorageError
 
 from ..component import handles
-from ..lanes.lane import Lane, LaneError
+from ..lanes.lane import Lane, LaneError, run_as
 from ..messages import AwaitSweep, Configure, Slice, StateChanged
 from ..messages.exit_codes import EXIT_CRASH, EXIT_DAMAGED, EXIT_STORAGE
 from ..runtime.shell import TRANSIENT, Shell
 from ..runtime.specs import FollowerSpec, LeaderSpec
 from ..runtime.system import System
 from .commits import Commits
+from .epoch_sync import EpochSync
 from .open_logs import OpenLogs
 from .rounds import Rounds
 from .shared_syncs import SharedSyncs
@@ -125,6 +126,7 @@ class LogShell(Shell, Generic[S]):
     # The newest messages of Node, which may come before the log is open.
     _configs: Configure | None = None
     _slice: Slice | None = None
+    _epoch_sync: EpochSync | None = None
 
     def __init__(self, spec: LeaderSpec | FollowerSpec, system: System, shared: Shared) -> None:
         super().__init__(spec, system)
@@ -135,7 +137,10 @@ class LogShell(Shell, Generic[S]):
     async def serve(self, make: Callable[[Log], S]) -> None:
         """Open the log as soon as its lock is free, and give the log its role. If that fails, the actor ends."""
         try:
-            self.serving = make(await self._open_when_unlocked())
+            found = await self._open_when_unlocked()
+            if isinstance(self.spec, LeaderSpec):
+                await self._store_epoch(found, self.spec.epoch)
+            self.serving = make(found)
             self.serving.log.lock.on_wake = self._on_log_reopened
             self.open_logs.opened(self.serving)
             self.rounds.join(self._visit, self.loop)
@@ -186,15 +191,30 @@ class LogShell(Shell, Generic[S]):
             await asyncio.sleep(LOCK_AGAIN_S)
 
     def _opens_quickly(self) -> bool:
-        spec = self.spec
-        return not spec.slice.tier_id and is_young(self.system.files, spec.directory) and not is_large(spec.directory)
+        files, directory = self.system.files, self.spec.directory
+        if self.spec.slice.tier_id or is_large(directory):
+            return False
+        return is_young(files, directory) or was_appending(files, directory)
 
     def _open_for_role(self) -> Log:
-        """A leader's new epoch needs a sync too."""
+        """A log that was closed cleanly makes syncs of its own anyway, so its thread also stores a leader's epoch."""
         found = self.open_log()
-        if isinstance(self.spec, LeaderSpec):
+        if isinstance(self.spec, LeaderSpec) and found.was_clean:
             found.become_leader(self.spec.epoch)
         return found
+
+    async def _store_epoch(self, found: Log, epoch: int) -> None:
+        """Share the sync that a new leader epoch may need. Raises ``StorageError``."""
+        handle = found.state.draft_epoch(epoch)
+        if handle is None:
+            return
+        ended = asyncio.Event()
+        sync = self._epoch_sync = EpochSync(found, handle, self.syncs, partial(run_as, self.loop, ended.set))
+        await ended.wait()
+        self._epoch_sync = None
+        if sync.error is not None:
+            raise sync.error
+        found.state.adopt_epoch(epoch)
 
     def open_log(self) -> Log:
         """The log, recovered. Raises what ``Log.open`` raises."""
@@ -303,7 +323,9 @@ class LogShell(Shell, Generic[S]):
     def abandon(self, done: Callable[[], None]) -> None:
         """Wait for the disk job and the sync that are under way: their descriptors are in use until then."""
         self._unregister_log()
-        if self.serving is None:
+        if self._epoch_sync is not None:
+            self._epoch_sync.drain(done)
+        elif self.serving is None:
             done()
         else:
             self.serving.upkeep.jobs.drain(partial(self.serving.syncer.drain, done))

@@ -12,6 +12,7 @@ from ..disk import redo, tier_file
 from ..disk.files import Entry, Files
 from ..disk.store import DamageError, Store, failed
 from ..formats import checkpoints, names
+from ..formats.epochs import EpochCache
 from .recovery import Recovered, Recovery
 from .zeroed_tail import has_zeroed_tail, mark_mount_lost
 
@@ -99,6 +100,29 @@ def is_young(files: Files, directory: str) -> bool:
         return False
     history = (names.CLEAN_SHUTDOWN, names.ROLLED, names.LOG_START, names.LOWER_START, names.TIER)
     return not any(files.exists(store.path(name)) for name in history)
+
+
+def was_appending(files: Files, directory: str) -> bool:
+    """Whether this log was in a journal when its process crashed, and had no other change under way. Its end is then
+    likely to be in the page cache. Unless such a log is damaged, it opens without a sync."""
+    store = Store(files, directory)
+    try:
+        point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point, checkpoints.LIMIT)
+        if point is None or (point.boot_id, point.mount_id) != (files.boot_id(), store.mount_id()):
+            return False
+        listed = store.list()
+        state = store.decoded(names.STATE, checkpoints.State.decode)
+        epochs = store.decoded(names.EPOCHS, EpochCache.decode)
+    except (OSError, StorageError):
+        return False
+    if state is None or epochs is None or epochs.epoch_at(state.high_watermark - 1) != epochs.latest:
+        return False  # the last epoch may have no record, and its removal needs a sync
+    unfinished = (names.CLEAN_SHUTDOWN, names.LOWER_START, names.TIER, names.SWAP, names.TEMPORARY)
+    if any(entry.name.endswith(unfinished) for entry in listed):
+        return False
+    segments = [entry.name for entry in listed if entry.name.endswith(names.LOG)]
+    linked = {names.stem(link.segment) + names.LOG for link in redo.links_among(listed)}
+    return bool(linked) and linked == set(segments[-1:])
 
 
 def _apply_journal(

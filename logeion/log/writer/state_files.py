@@ -6,11 +6,14 @@ from logeion.wire.errors import FencedLeaderEpochError, StorageError
 
 from ..disk.segments import Segments
 from ..disk.store import failed
+from ..disk.sync import SyncHandle
 from ..formats import checkpoints, names
 from ..formats.epochs import EpochCache
 from ..restart.durability import Durability
 from .watermark import Watermark
 from .writer_lock import WriterLock
+
+NEXT_EPOCHS = names.EPOCHS + names.TEMPORARY
 
 
 class StateFiles:
@@ -42,6 +45,29 @@ class StateFiles:
             self.write_epochs()
         self.epoch = epoch
         self.write()
+
+    def draft_epoch(self, epoch: int) -> SyncHandle | None:
+        """Write the file of ``begin_epoch`` under a temporary name, so that many logs can share its sync.
+
+        Returns that sync, or None if the epoch needs none. The log must not change until ``adopt_epoch``. Raises
+        ``StorageError``.
+        """
+        store, drafted = self._store, EpochCache(self.epochs.entries)
+        if epoch < self.epoch or not self._durability.syncs_epochs or not drafted.assign(epoch, self._segments.end):
+            return None
+        handle = SyncHandle(0, self._segments.generation, 0, store.directory, [], store.files)
+        fd = store.open_write(NEXT_EPOCHS, create=True, empty=True)
+        try:
+            store.write(fd, NEXT_EPOCHS, [drafted.encode()], 0)
+            handle.add_file(store.path(NEXT_EPOCHS), fd)
+        finally:
+            store.files.close(fd)
+        return handle
+
+    def adopt_epoch(self, epoch: int) -> None:
+        """The sync of ``draft_epoch`` has succeeded, so ``begin_epoch`` needs none. Raises ``StorageError``."""
+        self._store.rename(NEXT_EPOCHS, names.EPOCHS)
+        self.epochs.assign(epoch, self._segments.end)
 
     def note_epoch(self, epoch: int) -> None:
         """A follower has appended a batch of this newer leader epoch."""

@@ -1,0 +1,41 @@
+"""The sync of a new leader's epoch file, shared with other logs (docs/design/storage.md#a-restarted-worker)."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from logeion.log.log import Log, SyncHandle
+from logeion.wire.errors import StorageError
+
+from .shared_syncs import Job, SharedSyncs
+
+
+class EpochSync:
+    """Queues the handle of ``StateFiles.draft_epoch``. After ``on_ended``, ``error`` is the result."""
+
+    def __init__(self, log: Log, handle: SyncHandle, syncs: SharedSyncs, on_ended: Callable[[], object]) -> None:
+        self.device: int = log.store.files.identity(log.active.fd)[0]
+        self.topic: str = log.store.directory.rpartition("-")[0]
+        self.error: StorageError | None = None
+        self._handle = handle
+        self._on_ended: Callable[[], object] | None = on_ended
+        syncs.add(Job(self, urgent=True))
+
+    def prepare(self, job: Job) -> bool:
+        """See ``shared_syncs.Waiting``."""
+        job.handle = self._handle
+        return True
+
+    def note(self, job: Job) -> Callable[[], object]:
+        """See ``shared_syncs.Waiting``."""
+        self._handle.discard()
+        on_ended, self._on_ended, self.error = self._on_ended, None, job.error
+        assert on_ended is not None
+        return on_ended
+
+    def drain(self, drained: Callable[[], object]) -> None:
+        """The actor has ended. Call ``drained`` once the sync no longer needs its descriptor."""
+        if self._on_ended is None:
+            drained()
+        else:
+            self._on_ended = drained
