@@ -15,6 +15,8 @@ from bench.harness import cloud_disks, report, results, sigterm
 from logeion import builds
 from tests.harness.tools import ROOT
 
+NEED_CLOUD_DISK = ("cloud-disk", "old-pauses")
+
 
 def obstacle(names: Sequence[str]) -> str | None:
     """Why these steps would publish nothing."""
@@ -24,9 +26,10 @@ def obstacle(names: Sequence[str]) -> str | None:
         return "the code differs from its commit: commit it, or make a trial such as `python -m bench.ordinary`"
     if settings := results.settings():
         return f"the tables are of the default settings: unset {' '.join(settings)}"
-    if "cloud-disk" in (names or results.STEPS) and (reason := cloud_disks.obstacle()):
-        others = " ".join(name for name in results.STEPS if name != "cloud-disk")
-        return f'the step cloud-disk cannot run: {reason}. For the other steps: make bench STEPS="{others}"'
+    needing = [name for name in names or results.STEPS if name in NEED_CLOUD_DISK]
+    if needing and (reason := cloud_disks.obstacle()):
+        others = " ".join(name for name in results.STEPS if name not in NEED_CLOUD_DISK)
+        return f'the step {needing[0]} cannot run: {reason}. For the other steps: make bench STEPS="{others}"'
     if builds.available().name != "compiled":
         return f"the tables are of the compiled build, but this one is {builds.available()}: see `make compile`"
     return None

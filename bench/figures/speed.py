@@ -23,6 +23,8 @@ CASES = SYSTEMS | {
     "actor": "a partition's leader crashes",
     "move": "a leader moves to another worker process",
     "worker": "`kill -9` of the only worker process, with 100 leaders",
+    "old-logs": "local disk",
+    "old-logs-cloud": "cloud disk, with syncs of 2 ms",
     "mirror": "Logeion's mirror",
     "mirrormaker": "MirrorMaker 2",
     "short-history": "short history",
@@ -115,6 +117,8 @@ FIGURES = [
     Figure("partitions", "kill -9: all s", "the same, until all work, s"),
     Figure("pauses", "p50 ms", "median pause, ms"),
     Figure("pauses", "longest ms", "longest of a round's {count} pauses, ms"),
+    Figure("old-pauses", "p50 ms", "median pause, ms"),
+    Figure("old-pauses", "longest ms", "longest of a round's {count} pauses, ms"),
     *(
         Figure("mirror", f"{load} {unit}", f"{title}: {unit}")
         for load, title in (("small", "records of 100 bytes"), ("long", "records of 1 KB"))

@@ -30,6 +30,7 @@ STEPS = {
     "failover": "python -m bench.failover",
     "partitions": "python -m bench.partitions",
     "pauses": "python -m bench.pauses",
+    "old-pauses": "python -m bench.pauses --old-logs",
     "mirror": "python -m bench.mirror",
     "tiering": "python -m bench.tiering",
     "tracing": "python -m bench.tracing",

@@ -66,7 +66,7 @@ class Numbered:
         """The milliseconds that the records of this time have waited."""
         return [ms for sent, ms in self.waits if begin <= sent < end]
 
-    def check(self) -> int:
+    def check(self, first_offset: int = 0) -> int:
         """Reads the topic. Returns the number of records; raises RuntimeError if one is lost, doubled or reordered."""
         if self.errors:
             raise RuntimeError(f"{len(self.errors)} records have failed, the first with {self.errors[0]}")
@@ -74,7 +74,7 @@ class Numbered:
         settings = {"group.id": "numbered", "enable.auto.commit": False, "enable.partition.eof": True}
         consumer = Consumer({"bootstrap.servers": self._bootstrap, **settings})
         unread = set(range(self._partitions))
-        consumer.assign([TopicPartition(self._topic, partition, 0) for partition in unread])
+        consumer.assign([TopicPartition(self._topic, partition, first_offset) for partition in unread])
         while unread and (message := consumer.poll(WITHIN_S)) is not None:
             if message.error():
                 unread.discard(message.partition())
