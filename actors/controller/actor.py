@@ -18,7 +18,7 @@ from ..component import handles
 from ..lanes.alarm import Alarm
 from ..lanes.errors import LaneBusy, NotReached
 from ..lanes.lane import Lane, LaneError, RefusedError, refuse
-from ..lanes.stream import Frame
+from ..lanes.stream import PEER_CLOSED, Frame
 from ..messages.quorum import AppendEntries, Elapsed, InstallSnapshot, LeaderGone, Resign, Restarted, Told
 from ..metadata.image import MetadataImage
 from ..runtime.shell import Shell
@@ -99,6 +99,8 @@ class ControllerShell(Shell):
         # Lanes on which other nodes' Controllers send messages as voters. One that only subscribes takes no such
         # messages.
         self._callers: dict[int, Lane] = {}
+        # All lanes that other Controllers have dialled, with their nodes.
+        self._accepted: dict[Lane, int] = {}
         dial = partial(self.system.dial_host, target="controller")
         self.peers: PeerLanes = PeerLanes(
             self.loop, dial, self._addresses, self._callers.get, self._on_told, self._broken
@@ -108,7 +110,9 @@ class ControllerShell(Shell):
             partial(self.system.has_ended, target="controller"),
             self._addresses,
             led_by=lambda node: self.member.led_by(node),
+            has_lane=lambda node: self.peers.get(node) is not None or node in self._accepted.values(),
             on_ended=lambda node, term: self._post(Restarted(term=term, voter=node)),
+            on_killed=self._on_killed,
             on_gone=lambda node: self._post(HostSeen(node, running=False)),
         )
         self._rounds = count()
@@ -439,23 +443,30 @@ class ControllerShell(Shell):
     def accept(self, lane: Lane) -> None:
         super().accept(lane)
         if lane.peer is not None and lane.peer.kind == "controller":
+            self._accepted[lane] = lane.peer.node
             self._post(HostSeen(lane.peer.node, running=True))
 
     def on_lane_closed(self, lane: Lane, reason: str) -> None:
         self.subscribers.gone(lane)
+        self._accepted.pop(lane, None)
         if lane.peer is not None and lane.peer.kind == "controller":
             node = lane.peer.node
             # A voter that has dialled a stale address hangs up at once. Its real lane shows whether it still runs.
             if node != self.spec.node and self._callers.get(node, lane) is lane:
                 self._callers.pop(node, None)
-                self._broken(node)
+                self._broken(node, reason)
 
-    def _broken(self, node: int) -> None:
+    def _broken(self, node: int, reason: str) -> None:
         """A lane to or from this node's Controller has closed."""
         if self.stopping:
             return
         self._post(LeaderGone(node))
-        self.probe.broken(node)
+        self.probe.broken(node, by_peer=reason == PEER_CLOSED)
+
+    def _on_killed(self, node: int) -> None:
+        log.info("node %d has closed its lanes, and its cluster port refuses connections", node)
+        self._post(LeaderGone(node, killed=True))
+        self._post(HostSeen(node, running=False))
 
     @handles(*get_args(Told))
     def on_voter(self, lane: Lane, request: int, message: Told) -> None:

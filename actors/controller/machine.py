@@ -157,7 +157,7 @@ class ControllerMachine:
         self.next_offset = next_offset
 
     def gone(self, node: int) -> None:
-        """End the session of this node, which surely does not run. A heartbeat would prove the contrary."""
+        """End the session of this node, which does not seem to run. A heartbeat would prove the contrary."""
         self._sessions.gone(node)
 
     def deadline(self, now: float) -> float:

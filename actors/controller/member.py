@@ -95,6 +95,7 @@ class _Waiting(msgspec.Struct):
     """A request that is not decided yet. It may be relayed from ``again`` on, and is refused at ``until``."""
 
     ask: Ask
+    came: float
     until: float
     again: float = LONG_AGO
 
@@ -357,7 +358,7 @@ class Member:
                 )
                 acts.answers.append(Answer(ask.ticket, refusal))
             else:
-                self._waiting.append(_Waiting(ask, now + LEADERLESS_S))
+                self._waiting.append(_Waiting(ask, now, now + LEADERLESS_S))
 
     def _settle(self, now: float, acts: Acts) -> None:
         """Send the answers that have become true, and relay or refuse the requests that this node cannot decide."""
@@ -373,10 +374,8 @@ class Member:
                 pending = self._pending.popleft()
                 acts.answers.append(Answer(pending.ticket, pending.answer))
             self._answer_change(raft, acts)
-            if self._reads and raft.lease_until(now) > now:
-                quorum = described(raft, self.image.brokers, self._machine.followed, now)
-                acts.answers += [Answer(read.ask.ticket, quorum) for read in self._reads]
-                self._reads.clear()
+            if self._reads:
+                self._answer_reads(raft, self._machine, now, acts)
             # A slow leader may lead on without a lease, and its reads must not pile up.
             while self._reads and now >= self._reads[0].until:
                 refusal = m.Refused(code=NotControllerError.code, reason="most voters answer their leader too slowly")
@@ -391,6 +390,14 @@ class Member:
                     del self._relayed[ticket]
                     acts.answers.append(Answer(ticket, _lost("another one leads by now")))
         self._relay(leader, now, acts)
+
+    def _answer_reads(self, raft: Raft, machine: ControllerMachine, now: float, acts: Acts) -> None:
+        """Answer the reads after whose arrival a majority has confirmed this leader."""
+        confirmed_at = raft.confirm_reads(max(read.came for read in self._reads), now)
+        if ready := [read for read in self._reads if read.came <= confirmed_at]:
+            quorum = described(raft, self.image.brokers, machine.followed, now)
+            acts.answers += [Answer(read.ask.ticket, quorum) for read in ready]
+            self._reads = [read for read in self._reads if read.came > confirmed_at]
 
     def _relay(self, leader: int, now: float, acts: Acts) -> None:
         """Relay the waiting requests to the leader, and refuse those that have waited too long."""

@@ -35,7 +35,8 @@ class PeerLanes(LanePool[int]):
     """All lanes to the other voters.
 
     ``addresses`` gives the addresses of a node's cluster port, ``caller`` the lane that a node has dialled to this one.
-    ``on_message`` gets the messages that come back on a dialled lane. ``on_gone`` gets the node whose lane has closed.
+    ``on_message`` gets the messages that come back on a dialled lane. ``on_gone`` gets the node whose lane has closed,
+    and the reason.
     """
 
     def __init__(
@@ -45,9 +46,10 @@ class PeerLanes(LanePool[int]):
         addresses: Callable[[int], list[tuple[str, int]]],
         caller: Callable[[int], Lane | None],
         on_message: OnMessage,
-        on_gone: Callable[[int], None],
+        on_gone: Callable[[int, str], None],
     ) -> None:
-        super().__init__(loop, self._dial_voter, waiting_max=WAITING_MAX, redial_s=REDIAL_S, on_closed=on_gone)
+        super().__init__(loop, self._dial_voter, waiting_max=WAITING_MAX, redial_s=REDIAL_S)
+        self._on_gone = on_gone
         self._dial_port = dial
         self._addresses = addresses
         self._caller = caller
@@ -60,6 +62,12 @@ class PeerLanes(LanePool[int]):
             super().tell(key, message)
         elif not caller.congested:
             caller.tell(message)
+
+    def _ended(self, key: int, lane: Lane, reason: str) -> None:
+        was_in_use = self._lanes.get(key) is lane
+        super()._ended(key, lane, reason)
+        if was_in_use:
+            self._on_gone(key, reason)
 
     async def _dial_voter(self, node: int) -> Lane:
         for host, port in self._addresses(node):

@@ -13,6 +13,7 @@ Out: bytes, views and file ranges leave in order, by ``sendmsg`` and ``sendfile`
 from __future__ import annotations
 
 import asyncio
+import errno
 import os
 import socket
 from collections import deque
@@ -25,7 +26,10 @@ from logeion.wire.buffers import Buffer, FileRange
 from .buffers import Frame, pool
 from .intake import FIRST_BYTES, intake
 
-__all__ = ["Frame", "FrameError", "FrameStream", "Measure"]
+__all__ = ["PEER_CLOSED", "Frame", "FrameError", "FrameStream", "Measure"]
+
+# The reason for the end of a stream that its peer has closed, as opposed to a reset or a timeout.
+PEER_CLOSED: Final = "the peer closed the connection"
 
 SCRATCH: Final = 256 * 1024
 # Frames of this size or more are received into a buffer of their own; smaller unfinished ones are copied out of
@@ -189,7 +193,7 @@ class FrameStream:
                 self.close(f"{error.strerror or error}")
                 return
             if count == 0:
-                self._end("the peer closed the connection")
+                self._end(self._end_reason())
                 return
             budget -= count
             try:
@@ -207,6 +211,17 @@ class FrameStream:
             if count < most or (self.frames > frames and (part is None or not self.trusted)):
                 break
         self.last_read = self._time()
+
+    def _end_reason(self) -> str:
+        """Why a read returned nothing. A reset looks like a FIN under TLS, or after a write has taken its error."""
+        if self._tcp:
+            try:
+                self.sock.getpeername()
+            except OSError:
+                # EPIPE: the reset came after a FIN, in response to bytes of ours, such as a TLS alert.
+                if self.sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR) != errno.EPIPE:
+                    return "Connection reset by peer"
+        return PEER_CLOSED
 
     def _end(self, reason: str) -> None:
         if self._on_last is not None:

@@ -83,6 +83,7 @@ class AppendEntries(Message, frozen=True, kw_only=True):
     ``sent`` is the leader's clock, which the follower returns unread: the leader's lease counts from the time of
     sending. ``sure`` tells a blank voter that this leader is not outdated: a majority has answered the leader since it
     heard that the voter is blank. So no later term has committed entries that needed the lost disk for their majority.
+    ``confirms_reads``: this leader asks a majority before it answers a read. An older release trusts its lease alone.
     """
 
     term: int
@@ -93,6 +94,7 @@ class AppendEntries(Message, frozen=True, kw_only=True):
     entries: list[Entry] = []
     committed: int = 0
     sure: bool = False
+    confirms_reads: bool = False
     cluster: str | None = None
     history: bytes = b""
 
@@ -209,9 +211,10 @@ class Resign(msgspec.Struct, frozen=True, gc=False):
 
 class LeaderGone(msgspec.Struct, frozen=True, gc=False):
     """Shell to follower: the connection to this voter has broken. If this voter leads, stand for election as soon as
-    its lease is over."""
+    its lease is over. ``killed``: its whole node seems to be dead. That verdict can be false."""
 
     voter: VoterId
+    killed: bool = False
 
 
 Input = Told | Elapsed | Propose | Compact | AddVoter | RemoveVoter | Resign | LeaderGone

@@ -6,13 +6,14 @@ import asyncio
 import random
 import socket
 import ssl
+import struct
 from functools import partial
 from pathlib import Path
 
 import pytest
 
 from logeion.actors.lanes.new_connection import NewConnection
-from logeion.actors.lanes.stream import Frame
+from logeion.actors.lanes.stream import PEER_CLOSED, Frame
 from logeion.actors.lanes.tls import cluster_context
 from logeion.actors.lanes.tls_stream import stream_over
 from logeion.actors.settings.config import Config
@@ -107,3 +108,19 @@ async def test_small_frames_that_fill_the_socket_all_arrive(files: Secrets, trus
     assert arrived == written and not closed
     writer.close("done")
     reader.close("done")
+
+
+@pytest.mark.asyncio
+@pytest.mark.parametrize(("reset", "writes"), [(False, False), (True, False), (True, True)])
+async def test_a_reset_is_not_taken_for_the_exit_of_the_peer(files: Secrets, reset: bool, writes: bool) -> None:
+    cert, key = map(str, files_of(files.folder, "node"))
+    config = Config(cluster=ClusterSection(cert_file=cert, key_file=key, ca_file=str(files.authority.cert_file)))
+    theirs, ours = await secured_pair(cluster_context(config, dials=False), cluster_context(config, dials=True))
+    loop, reasons = asyncio.get_running_loop(), []
+    stream = stream_over(loop, ours, header_size=4, measure=len, on_frame=id, on_closed=reasons.append, trusted=True)
+    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", reset, 0))
+    theirs.close()
+    if writes:
+        stream.write([b"late"])
+    await until(lambda: reasons)
+    assert (reasons == [PEER_CLOSED]) != reset

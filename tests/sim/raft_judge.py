@@ -5,6 +5,7 @@ from __future__ import annotations
 import zlib
 from typing import TYPE_CHECKING
 
+from logeion.actors.controller.raft import leader
 from logeion.actors.controller.raft.effects import AppendLog, Effects
 from logeion.actors.controller.raft.roles import Leader
 from logeion.actors.messages.quorum import AskVote, Entry, Snapshot, VoteAnswered
@@ -28,6 +29,10 @@ class Judge:
         self.at: dict[int, Entry] = {}
         self.digests: dict[int, int] = {0: 0}
         self.leaders: dict[int, int] = {}
+        self.elected_at: dict[int, float] = {}
+        # The terms whose leader some voter took for killed, and those that then ended within that leader's lease.
+        self.given_up: set[int] = set()
+        self.replaced_within_lease: set[int] = set()
         self.votes: dict[tuple[int, int], int] = {}
         self.written: dict[tuple[int, int], tuple[Entry, int]] = {}
         self.committed: dict[int, int] = {}
@@ -107,7 +112,7 @@ class Judge:
         known = self.leaders.get(raft.term)
         if known is None:
             self.world.note(f"{host.number} leads term {raft.term}")
-            self.leaders[raft.term] = host.number
+            self.leaders[raft.term], self.elected_at[raft.term] = host.number, self.world.time
             # One elected late, when a newer term has begun to commit, owes nothing of that term.
             if raft.term > self.last_term and not self._is_complete(host):
                 raise Violated(f"{host.number} leads term {raft.term} without what is committed before {self.end}")
@@ -118,7 +123,18 @@ class Judge:
             old = min(host, other, key=lambda each: each.raft.term if each.raft else 0)
             assert old.raft is not None
             if other is not host and old.raft.lease_until(old.now) > old.now:
-                raise Violated(f"{old.number} still has its lease of term {old.raft.term}, yet another voter leads")
+                self._check_replaced(old)
+
+    def _check_replaced(self, old: Host) -> None:
+        """Only a verdict may cut a lease short, and the old leader must confirm no read that came afterwards."""
+        raft = old.raft
+        assert raft is not None and isinstance(raft.role, Leader)
+        if raft.term not in self.given_up or old.number in self.world.older:
+            raise Violated(f"{old.number} still has its lease of term {raft.term}, yet another voter leads")
+        self.replaced_within_lease.add(raft.term)
+        replaced_at = min((at for term, at in self.elected_at.items() if term > raft.term), default=self.world.time)
+        if leader.confirmed_at(raft, raft.role, old.now) >= old.shift + replaced_at * old.rate:
+            raise Violated(f"{old.number} confirms reads in term {raft.term} that came after the next election")
 
     def _is_complete(self, host: Host) -> bool:
         """With log matching, the last committed entry proves all before it."""

@@ -28,6 +28,7 @@ from logeion.actors.controller.raft.roles import Leader
 from logeion.actors.controller.raft.state import RaftSettings, Stored
 from logeion.actors.messages.quorum import (
     AddVoter,
+    AppendEntries,
     AskVote,
     Compact,
     Elapsed,
@@ -142,9 +143,8 @@ class Host:
             self.disk.crash(self.world.random)
             for other in self.world.hosts.values():
                 if other is not self and (self.number, other.number) not in self.world.cut:
-                    self.world.after(
-                        self.world.random.uniform(0.0005, 0.01), partial(other.take, LeaderGone(self.number))
-                    )
+                    gone = LeaderGone(self.number, killed=self.world.random.random() < 0.5)
+                    self.world.after(self.world.random.uniform(0.0005, 0.01), partial(other.take, gone))
 
     def set_timer(self) -> None:
         if self.raft is None:
@@ -170,6 +170,8 @@ class Host:
         if self.busy:
             self.inbox.append(message)
             return
+        if isinstance(message, LeaderGone) and message.killed and self.raft.leader == message.voter:
+            self.world.judge.given_up.add(self.raft.term)
         try:
             out = self.raft.step(message, self.now)
         except KafkaError:
@@ -247,6 +249,8 @@ class World:
         spares = (len(self.voters) + 1, len(self.voters) + 2) if self.changes else ()
         self.hosts = {number: Host(self, number, self.voters) for number in self.voters}
         self.hosts.update({number: Host(self, number, ()) for number in spares})
+        # Voters of a release whose reads rely on the lease alone.
+        self.older = {number for number in self.hosts if self.random.random() < 0.25}
         self.proposals = 0
         self.transfers = self.disks_lost = 0
         self.marked = 0
@@ -306,6 +310,8 @@ class World:
         self.transfers += isinstance(message, TakeOver)
         if (sender, to) in self.cut or (sender == self.answers_only and not isinstance(message, VoteAnswered)):
             return
+        if sender in self.older and isinstance(message, AppendEntries):
+            message = msgspec.structs.replace(message, confirms_reads=False)
         copies = 1
         if not self.calm:
             if self.random.random() < self.loss:
@@ -378,7 +384,17 @@ class World:
             newest.take(RemoveVoter(chosen) if voting else AddVoter(chosen))
         else:
             self.cut = set()
+        if newest is not None and self.random.random() < 0.2:
+            self.declare_killed(newest, [number for number in numbers if self.random.random() < 0.8])
         self.after(self.random.expovariate(3.0), self.fault)
+
+    def declare_killed(self, host: Host, others: list[int]) -> None:
+        """A false verdict: the others lose their links to this voter, and take it for killed."""
+        self.note(f"{others} take {host.number} for killed")
+        for number in others:
+            self.cut |= {(host.number, number), (number, host.number)}
+            verdict = partial(self.hosts[number].take, LeaderGone(host.number, killed=True))
+            self.after(self.random.uniform(0.01, 0.03), verdict)
 
     def replace_disk(self, number: int, newest: Host) -> None:
         """A disk is lost, with all that its voter ever promised; no second one before the first has caught up."""
@@ -449,6 +465,7 @@ class Report(msgspec.Struct):
     voter_changes: int
     transfers: int
     disks_lost: int
+    replaced_within_lease: int = 0
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -476,6 +493,7 @@ def main(arguments: list[str] | None = None) -> int:
         report.voter_changes += sum(entry.voters is not None for entry in world.judge.history)
         report.transfers += world.transfers
         report.disks_lost += world.disks_lost
+        report.replaced_within_lease += len(world.judge.replaced_within_lease)
         report.seconds = round(time.monotonic() - began, 1)
         if report.seconds > options.seconds:
             break

@@ -42,6 +42,7 @@ def test_a_world_has_what_the_seeds_are_for() -> None:
     assert sum(world.judge.installed for world in worlds) > 5
     assert sum(world.transfers for world in worlds) > 2
     assert sum(world.disks_lost for world in worlds) > 0
+    assert any(world.judge.replaced_within_lease for world in worlds)
     assert any(entry.voters is not None for world in worlds for entry in world.judge.history)
 
 

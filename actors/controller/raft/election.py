@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
-from ...messages.quorum import AskVote, Restarted, TakeOver, VoteAnswered, VoterId
+from ...messages.quorum import AskVote, LeaderGone, Restarted, TakeOver, VoteAnswered, VoterId
 from . import leader
 from .effects import Effects, send
 from .log import RaftLog
 from .roles import LONG_AGO, Candidate, Follower, Leader, PreCandidate
 from .state import Voter
+
+# After the loss of a leader: when the first voter stands, and how much later each next one, in heartbeat intervals.
+FIRST_TURN, NEXT_TURN = 0.1, 0.5
 
 
 def campaign(voter: Voter, now: float, out: Effects) -> None:
@@ -18,7 +21,8 @@ def campaign(voter: Voter, now: float, out: Effects) -> None:
     if voter.wins({voter.me}, voter.own_vote()):
         stand(voter, now, out)
         return
-    voter.role = PreCandidate({voter.me}, voter.own_vote(), now + voter.retry_timeout() + voter.slack(now))
+    retry_at = now + voter.retry_timeout() + voter.slack(now)
+    voter.role = PreCandidate({voter.me}, voter.own_vote(), retry_at, is_first_round=isinstance(voter.role, Follower))
     _ask(voter, voter.term + 1, out, pre=True)
 
 
@@ -28,10 +32,18 @@ def take_over(voter: Voter, message: TakeOver, now: float, out: Effects) -> None
         stand(voter, now, out, transfer=True)
 
 
-def miss_leader(voter: Voter, peer: VoterId, now: float) -> None:
-    """Stand for election as soon as the leader's lease must be over: the leader's process has most likely ended."""
+def miss_leader(voter: Voter, message: LeaderGone, now: float) -> None:
+    """Stand for election as soon as the leader's lease must be over: the leader's process has most likely ended.
+
+    The lease of a leader that seems killed is not awaited, unless that leader's reads rely on it. An election still
+    needs a majority of voters that have each given up the leader.
+    """
     role = voter.role
-    if isinstance(role, Follower) and role.leader == peer:
+    if not isinstance(role, Follower) or role.leader != message.voter:
+        return
+    if message.killed and role.leader_confirms_reads:
+        _give_up_leader(voter, role, now)
+    else:
         settings = voter.settings
         role.elect_at = min(role.elect_at, max(now, role.heard + settings.election_min_s) + voter.short_wait())
 
@@ -45,8 +57,14 @@ def forget_leader(voter: Voter, message: Restarted, now: float) -> None:
     """Note that the leader of this term has restarted: the term has no leader and no lease any more."""
     role = voter.role
     if message.term == voter.term and isinstance(role, Follower) and role.leader == message.voter:
-        role.leader, role.heard = None, LONG_AGO
-        role.elect_at = min(role.elect_at, now + voter.short_wait())
+        _give_up_leader(voter, role, now)
+
+
+def _give_up_leader(voter: Voter, role: Follower, now: float) -> None:
+    """Grant votes from now on. All voters get here at about the same time, so they stand in the order of their ids."""
+    rank = sum(peer < voter.me and peer != role.leader for peer in voter.peers)
+    role.leader, role.heard = None, LONG_AGO
+    role.elect_at = min(role.elect_at, now + (FIRST_TURN + rank * NEXT_TURN) * voter.settings.heartbeat_s)
 
 
 def may_stand(voter: Voter) -> bool:
@@ -83,6 +101,8 @@ def asked(voter: Voter, message: AskVote, now: float, out: Effects) -> None:
         granted = False
     elif message.pre:
         granted = message.term > voter.term and is_fresh(voter, message)
+        if granted and message.voter < voter.me and isinstance(voter.role, PreCandidate):
+            voter.role.withdrawn = voter.role.is_first_round
     else:
         if message.term > voter.term:
             voter.follow(message.term, None, now)
@@ -134,7 +154,7 @@ def answered(voter: Voter, message: VoteAnswered, now: float, out: Effects) -> N
     if not message.granted:
         return
     if isinstance(role, PreCandidate) and message.pre and message.asked == voter.term + 1:
-        if _counted(voter, role, message) and _may_go_on(voter, role, now):
+        if _counted(voter, role, message) and _may_go_on(voter, role, now) and not role.withdrawn:
             stand(voter, now, out)
     elif (
         isinstance(role, Candidate)

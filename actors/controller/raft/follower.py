@@ -15,6 +15,7 @@ def append(voter: Voter, message: AppendEntries, now: float, out: Effects) -> No
         send(out.after, message.voter, answer)
         return
     role = _heed(voter, message.term, message.voter, now)
+    role.leader_confirms_reads = message.confirms_reads
     if role.whole:
         _be_whole(voter, message.voter)
     log = voter.log

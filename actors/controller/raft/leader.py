@@ -100,7 +100,7 @@ def beat(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
     if leader.joining is not None and now >= leader.join_until:
         _forget(leader, leader.joining)
         leader.joining = None
-    leader.beat_at = now + settings.heartbeat_s
+    leader.last_beat, leader.beat_at = now, now + settings.heartbeat_s
     for peer in leader.progress:
         replicate(voter, leader, peer, now, out.after, beat=True)
 
@@ -127,12 +127,27 @@ def quorum_contact(voter: Voter, leader: Leader, now: float) -> float:
 
 def lease_until(voter: Voter, leader: Leader, now: float) -> float:
     """Until when no other voter can lead: a majority has heard from this leader and elects no other (thesis 6.4.1).
+    ``election.miss_leader`` has the one exception.
 
     There is no lease before an entry of this term is committed: until then the leader does not know what is committed.
     """
     if voter.committed < leader.term_end:
         return LONG_AGO
     return quorum_contact(voter, leader, now) + voter.settings.lease_s
+
+
+def confirmed_at(voter: Voter, leader: Leader, now: float) -> float:
+    """Reads that came up to this time may be answered: no later leader had been elected by then (thesis 6.4).
+
+    The lease alone is not enough, because voters that take this leader for killed do not wait for its end.
+    """
+    return quorum_contact(voter, leader, now) if lease_until(voter, leader, now) > now else LONG_AGO
+
+
+def hurry_beat(voter: Voter, leader: Leader, asked_at: float, now: float) -> None:
+    """Make the heartbeats due that confirm a read. Reads that come during a round share the next one."""
+    if leader.last_beat <= quorum_contact(voter, leader, now) < asked_at:
+        leader.beat_at = min(leader.beat_at, now)
 
 
 def advance(voter: Voter, leader: Leader, now: float, out: Effects) -> None:
@@ -269,6 +284,7 @@ def replicate(voter: Voter, leader: Leader, peer: VoterId, now: float, out: list
         committed=voter.committed,
         sure=leader.founding
         or (since is not None and (_is_needed(voter, leader) or quorum_contact(voter, leader, now) >= since)),
+        confirms_reads=True,
     )
     send(out, peer, message)
 

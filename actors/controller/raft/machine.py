@@ -61,8 +61,14 @@ class Raft(Voter):
                 return None
 
     def lease_until(self, now: float) -> float:
-        """Until when this voter's committed state is surely the newest; ``LONG_AGO`` unless the voter leads."""
+        """When this voter's lease ends; ``LONG_AGO`` unless the voter leads."""
         return leader.lease_until(self, self.role, now) if isinstance(self.role, Leader) else LONG_AGO
+
+    def confirm_reads(self, newest: float, now: float) -> float:
+        """Returns up to which time of arrival reads may be answered. If the ``newest`` read came later, the
+        ``deadline`` moves forward. Raises ``NotControllerError``."""
+        leader.hurry_beat(self, self._leading(), newest, now)
+        return leader.confirmed_at(self, self._leading(), now)
 
     def step(self, message: Input, now: float) -> Effects:
         """Take one message. The shell must carry out the returned effects before the next step (see ``effects``).
@@ -99,7 +105,7 @@ class Raft(Voter):
             case Restarted():
                 election.forget_leader(self, message, now)
             case LeaderGone():
-                election.miss_leader(self, message.voter, now)
+                election.miss_leader(self, message, now)
             case Compact():
                 self._compact(message, out)
             case _:

@@ -33,6 +33,8 @@ class Follower(msgspec.Struct):
     whole: bool = False
     """Whether everything has arrived that this leader knew to be committed at a time when it surely led. A blank voter
     stops being blank once all of that is on its disk."""
+    leader_confirms_reads: bool = False
+    """Whether this leader's reads stay correct if it is replaced within its lease."""
 
 
 class PreCandidate(msgspec.Struct):
@@ -49,6 +51,10 @@ class PreCandidate(msgspec.Struct):
     retry_at: float
     # Whether a blank voter has named a voter that our log never had.
     lacks_voter: bool = False
+    is_first_round: bool = False
+    withdrawn: bool = False
+    """Whether this round is left to a voter with a lower id that asks at the same time. Both would win their pre-votes,
+    and then split the vote. Only a first round is given up, because the other voter may be unable to win."""
 
 
 class Candidate(msgspec.Struct):
@@ -101,6 +107,8 @@ class Leader(msgspec.Struct):
     """The end of the first entry of this leader's term. Until that entry is committed, the leader does not know which
     entries are committed (paper 5.4.2, 8)."""
     beat_at: float
+    last_beat: float = LONG_AGO
+    """When the last round of heartbeats was sent."""
     progress: dict[VoterId, Progress] = {}
     founding: bool = False
     """Whether the leader was elected with blank voters' votes, because all logs were empty or all voters agreed. Then

@@ -4,10 +4,10 @@ A host that was paused or cut off still acts as leader, while another node leads
 tell clients an old end of the log, and that there are no records beyond it. So the gateway asks the leader of the
 metadata quorum how far the metadata log is committed, and waits until its own image has applied as much.
 
-A confirmation holds for half a session timeout: no node is fenced, and so replaced, in less than a whole one. But a
-leader that is alive may be replaced at any time, by a drain or a reassignment. So a caller that needs certainty sends a
-new request (``confirm`` with ``began``); only fetches rely on an earlier answer. A cluster of one node needs none of
-this.
+A confirmation holds for half a session timeout: no silent node is fenced in less than a whole one. But a leader that is
+alive may be replaced at any time: by a drain, a reassignment, or because its cluster port refuses connections. So a
+caller that needs certainty sends a new request (``confirm`` with ``began``); only fetches rely on an earlier answer. A
+cluster of one node needs none of this.
 """
 
 from __future__ import annotations

@@ -23,6 +23,7 @@ from logeion.actors.messages.quorum import (
     Elapsed,
     EntriesAppended,
     Entry,
+    LeaderGone,
     RemoveVoter,
     Snapshot,
 )
@@ -301,18 +302,26 @@ def test_a_voter_that_has_lost_its_disk_is_described_as_blank_until_it_counts(ne
     emptied = leader % 3 + 1
     net.members[emptied] = net.member(emptied)
     net.members[emptied].join(Stored(0, None, Snapshot(0, 0, VOTERS), blank=True), RaftSettings(), 4, net.now)
+    net.now += 0.1
+    net.step(leader, Elapsed())
+    while net.members[leader].raft.role.progress[emptied].blank_since is None:
+        _, send = net.queue.popleft()
+        net.step(send.to, send.message)
     blank = []
-    for _ in range(100):
-        net.pass_time(0.02)
+    for cut in ({emptied}, set()):
+        net.cut = cut
+        net.pass_time(1.0)
         [ticket] = net.ask(leader, m.DescribeQuorum())
+        net.settle()
         blank.append([voter.voter for voter in net.answers[ticket].voters if voter.blank])
-    assert [emptied] in blank and not blank[-1]
+    assert blank == [[emptied], []]
 
 
 def test_who_leads_is_told_only_under_a_lease(net: Net) -> None:
     leader = net.lead()
     others = {node for node in VOTERS if node != leader}
     [described] = net.ask(leader, m.DescribeQuorum())
+    net.settle()
     answer = net.answers[described]
     assert isinstance(answer, m.QuorumDescribed) and answer.leader == leader
     assert {voter.voter for voter in answer.voters} == set(VOTERS)
@@ -324,6 +333,33 @@ def test_who_leads_is_told_only_under_a_lease(net: Net) -> None:
         assert late not in net.answers
         net.pass_time(6.0)
         assert refused(net.answers[late]) == Code.NOT_CONTROLLER
+
+
+def test_reads_that_come_during_a_round_of_heartbeats_share_the_next_round(net: Net) -> None:
+    leader, reads = net.lead(), []
+    for _ in range(10):
+        net.now += 0.001
+        reads += net.ask(leader, m.DescribeQuorum())
+        net.step(leader, Elapsed())
+    assert len(net.queue) == 2 and not net.answers
+    while not net.answers:
+        _, send = net.queue.popleft()
+        net.step(send.to, send.message)
+    assert list(net.answers) == reads[:1]
+    net.settle()
+    assert list(net.answers) == reads
+
+
+def test_two_voters_that_ask_for_pre_votes_at_the_same_moment_do_not_split_the_vote(net: Net) -> None:
+    leader = net.lead()
+    del net.members[leader]
+    for node in net.members:
+        net.step(node, LeaderGone(leader, killed=True))
+    for node, member in net.members.items():
+        net.now = member.deadline
+        net.step(node, Elapsed())
+    net.settle()
+    assert net.members[min(net.members)].decides
 
 
 def test_a_leader_whose_round_trips_outlast_the_lease_refuses_its_reads_in_the_end(net: Net) -> None:

@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 from pathlib import Path
 
 import pytest
 
 from logeion.actors import messages as m
+from logeion.actors.controller.probe import Probe
+from logeion.actors.lanes.lane import LaneError
 from tests.actors.controller.quorum_world import ids, ids_in_the_end, quorum, run, until
+from tests.harness import waiting_clock
 
 pytestmark = pytest.mark.plain_build
 
@@ -30,17 +34,17 @@ def test_a_node_whose_port_refuses_is_fenced_well_before_its_session_is_over(
             # A controller alone dies, and comes back: its host still answers.
             shell = dead.shell
             assert shell is not None
-            answers: list[bool | None] = []
+            answers: list[str] = []
             honest = shell.probe._ask
 
-            async def ask(node: int) -> bool | None:
+            async def ask(node: int) -> str:
                 answers.append(await honest(node))
                 return answers[-1]
 
             monkeypatch.setattr(shell.probe, "_ask", ask)
             other.kill()
             await until(lambda: answers)
-            assert answers == [True]
+            assert answers[0] == "ended"
             await other.start()
             assert not image.fenced
             # A whole host dies, with the controller that leads.
@@ -79,10 +83,10 @@ def test_a_leader_whose_host_says_that_it_has_ended_is_not_waited_for(
             rejoined = first.shell.member
             await until(lambda: rejoined.leader == second.node)
             assert third.shell is not None and second.shell is not None and second.shell.listener is not None
-            asked: list[bool | None] = []
+            asked: list[str] = []
             honest = third.shell.probe._ask
 
-            async def ask(node: int) -> bool | None:
+            async def ask(node: int) -> str:
                 asked.append(await honest(node))
                 return asked[-1]
 
@@ -91,6 +95,33 @@ def test_a_leader_whose_host_says_that_it_has_ended_is_not_waited_for(
                 if lane.peer is not None and lane.peer.kind == "controller":
                     lane.close("cut")
             await until(lambda: not third.shell.probe.tasks and asked)
-            assert set(asked) == {False} and third.shell.member.led_by(second.node) is not None
+            assert set(asked) == {"runs"} and third.shell.member.led_by(second.node) is not None
 
     run(test)
+
+
+@pytest.mark.parametrize("dying", [True, False, ConnectionResetError(), LaneError("closed before its greeting")])
+def test_a_probe_asks_again_whatever_a_dying_port_has_said(dying: bool | Exception) -> None:
+    results, verdicts = iter([dying, dying]), []
+
+    async def has_ended(host: str, port: int) -> bool:
+        if isinstance(result := next(results, ConnectionRefusedError()), Exception):
+            raise result
+        return result
+
+    async def test() -> None:
+        probe = Probe(
+            asyncio.get_running_loop(),
+            has_ended,
+            lambda node: [("127.0.0.1", 1)],
+            led_by=lambda node: None,
+            has_lane=lambda node: False,
+            on_ended=lambda node, term: verdicts.append("ended"),
+            on_killed=lambda node: verdicts.append("killed"),
+            on_gone=lambda node: verdicts.append("gone"),
+        )
+        probe.broken(2, by_peer=True)
+        await asyncio.gather(*probe.tasks)
+
+    waiting_clock.run(test())
+    assert verdicts == ["killed", "gone"]

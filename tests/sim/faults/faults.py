@@ -53,6 +53,7 @@ class Faults:
             (4, self.power_cut_in_change),
             (1, self.stop_all),
             (2, self.isolate),
+            (2, self.reject),
             (2, self.cut_pair),
             (2, self.one_way),
             (1, self.cut_client),
@@ -83,6 +84,7 @@ class Faults:
         if world.settings.stranded:
             kinds = [
                 (4, self.strand_leader),
+                (2, self.reject),
                 (1, self.heal_links),
                 (1, self.elect),
                 (1, self.kill_leader),
@@ -370,6 +372,14 @@ class Faults:
             if self.engine.random.random() < 0.5:
                 others += [client.host for client in self.world.clients]
             self.world.network.block([pair for o in others for pair in ((host.number, o), (o, host.number))])
+
+    def reject(self) -> None:
+        """A living node looks dead to some or all of the others."""
+        host, chance = self.a_host(), self.engine.random
+        if host is not None:
+            others = [number for number in self.world.hosts if chance.random() < 0.8]
+            self.world.note(f"host {host.number} looks dead to {others}")
+            self.world.network.reject(host.number, others, reset=chance.random() < 0.3)
 
     def cut_leader(self) -> None:
         """A leader hears its followers no more, but its clients; nobody is told what it made of what they send."""

@@ -124,6 +124,23 @@ def lease_without_majority(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(raft_leader, "lease_until", lambda voter, leader, now: now + voter.settings.lease_s)
 
 
+def reads_by_lease(patch: pytest.MonkeyPatch) -> None:
+    """A leader answers reads within its lease, and asks no majority."""
+    patch.setattr(raft_leader, "confirmed_at", raft_leader.lease_until)
+
+
+def older_lease_ignored(patch: pytest.MonkeyPatch) -> None:
+    """A verdict also cuts short the lease of an older release."""
+    honest = election.miss_leader
+
+    def miss_leader(voter: Any, message: Any, now: float) -> None:
+        if voter.leader == message.voter != voter.me:
+            voter.role.leader_confirms_reads = True
+        honest(voter, message, now)
+
+    patch.setattr(election, "miss_leader", miss_leader)
+
+
 def resigns_but_leads(patch: pytest.MonkeyPatch) -> None:
     """A leader that has resigned goes on."""
     honest = raft_leader.resign

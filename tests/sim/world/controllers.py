@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
@@ -49,6 +49,7 @@ class _Machine(ControllerMachine):
 class _Controller(ControllerShell):
     machine_class = _Machine
     process: ControllerProcess
+    committed_when_asked: dict[int, int]
     _unjudged: Acts | None = None
 
     def new_machine(self, image: MetadataImage) -> ControllerMachine:
@@ -90,9 +91,16 @@ class _Controller(ControllerShell):
         if acts is not None and self.process.world.settings.moves_voters:
             self.process.world.quorum.stepped(self.process, acts)
 
+    def _ask(self, *arguments: Any, **options: Any) -> None:
+        super()._ask(*arguments, **options)
+        self.committed_when_asked[self._ticket] = self.process.world.judge.committed
+
     def _answer(self, ticket: int, message: m.Message) -> None:
         judge, host = self.process.world.judge, self.spec.node
         committed = getattr(message, "committed", None)
+        known = self.committed_when_asked.pop(ticket)
+        if isinstance(message, m.QuorumDescribed) and message.committed < known:
+            raise Violated(f"Q4: controller {host} answers a read with {message.committed}, but {known} was committed")
         if isinstance(committed, int) and not isinstance(message, m.QuorumDescribed):
             judge.answered(host, committed)
         if isinstance(message, m.PartitionAltered):
@@ -109,7 +117,7 @@ class ControllerProcess(ShellProcess):
 
     def make_shell(self) -> Shell:
         shell = _Controller(self.spec, SimSystem(self))
-        shell.process = self
+        shell.process, shell.committed_when_asked = self, {}
         return shell
 
     def is_configured(self) -> bool:

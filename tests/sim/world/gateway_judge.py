@@ -130,7 +130,9 @@ class GatewayJudge:
     def may_be_old(self, port: Port, truth: Truth, asked: float) -> bool:
         """G6: a live leader that is replaced may still tell its old end to a fetch, for half a session."""
         host = port.other.host
-        if host not in truth.relieved or host in self.world.judge.image.fenced:
+        # A node is fenced within its session only if its port refuses connections.
+        seems_dead = asked <= self.world.network.rejected_at.get(host, float("-inf")) + self.world.settings.session_s
+        if host not in truth.relieved or (host in self.world.judge.image.fenced and not seems_dead):
             return False
         replaced = truth.newest is not None and truth.newest.leader != host
         return replaced and asked <= truth.relieved[host] + self.world.settings.session_s / 2

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from logeion.actors import messages as m
 from logeion.actors.lanes.buffers import Frame
 from logeion.actors.lanes.lane import Lane, LaneClosed, LaneListener, LaneTimeout, OnLane, OnReply, RefusedError, refuse
+from logeion.actors.lanes.stream import PEER_CLOSED
 from logeion.wire.buffers import Buffer, FileRange
 from tests.sim.world.network import Port
 
@@ -121,7 +122,7 @@ class SimLane(Lane):
     def _over(self, port: Port) -> None:
         on_closed, self.on_closed = self.on_closed, None
         if on_closed is not None:
-            on_closed(self, self._reason)
+            on_closed(self, PEER_CLOSED if port.got_fin else self._reason)
 
 
 def read_buffer(process: AsyncProcess, buffer: Buffer) -> bytes:

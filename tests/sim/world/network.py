@@ -33,6 +33,8 @@ class Port:
         self.other = other
         self.peer: Port = self
         self.open = True
+        # Whether the lane has ended by a FIN, not by a reset or a timeout.
+        self.got_fin = False
         self.on_message: Callable[[Port, int, Message, bytes], None] = _unexpected
         self.on_closed: Callable[[Port], None] | None = None
         self.way = (process.host, other.host)
@@ -160,6 +162,9 @@ class Network:
         self.blocked: set[tuple[int, int]] = set()
         # Pairs of hosts of which the first has an outdated address of the second. So its dials fail.
         self.stale: set[tuple[int, int]] = set()
+        # Blocked pairs of hosts of which the first has its connections refused, as if the second's node were dead.
+        self.rejected: set[tuple[int, int]] = set()
+        self.rejected_at: dict[int, float] = {}
         self.slow = 0.0
         # Ports whose lanes cross hosts, in the order of their making.
         self.remote: dict[Port, None] = {}
@@ -224,11 +229,12 @@ class Network:
             return  # it hears by itself, or when the link is up again
         delay = self.local_delay() if port.local else self.delay()
         leaves = max(engine.time, port.process.container.waits_until) if port.process.alive else engine.time
-        engine.at(max(leaves + delay, port._last), self._ended, peer)
+        engine.at(max(leaves + delay, port._last), self._ended, peer, True)
 
-    def _ended(self, peer: Port) -> None:
+    def _ended(self, peer: Port, fin: bool = False) -> None:
         self.remote.pop(peer, None)
         if peer.open:
+            peer.got_fin = fin
             peer.process.run(peer.peer_ended)
 
     def host_died(self, port: Port) -> None:
@@ -257,6 +263,24 @@ class Network:
                     patience = chance.uniform(USER_TIMEOUT_S, USER_TIMEOUT_S + SLACK_S)
                     self.engine.after(patience, self._give_up, port, pair, self._blocked_since[pair])
 
+    def reject(self, host: int, others: Sequence[int], *, reset: bool) -> None:
+        """The others lose their lanes to this host, and their probes are refused. The host itself only hears nothing.
+
+        A firewall would ``reset`` the lanes. A proxy that exits closes them, as a killed node does.
+        """
+        ways = [(other, host) for other in others if other != host]
+        self.block([pair for way in ways for pair in (way, (way[1], way[0]))])
+        self.rejected.update(ways)
+        self.rejected_at[host] = self.engine.time
+        for port in list(self.remote):
+            if port.way in ways:
+                self.engine.after(self.delay(), self._cut, port, not reset)
+
+    def _cut(self, port: Port, fin: bool) -> None:
+        if port.open:
+            port.got_fin = fin
+            port.process.run(self._given_up, port)
+
     def _give_up(self, port: Port, pair: tuple[int, int], since: int) -> None:
         if port.open and pair in self.blocked and self._blocked_since[pair] == since:
             self.remote.pop(port, None)
@@ -272,6 +296,7 @@ class Network:
         """These links are up again, or all."""
         healed = set(self.blocked if pairs is None else pairs)
         self.blocked -= healed
+        self.rejected -= healed
         for port in list(self.remote):
             there, back = (port.process.host, port.other.host), (port.other.host, port.process.host)
             if (port.stuck and there in healed) or (not port.peer.open and (there in healed or back in healed)):

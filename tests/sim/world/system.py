@@ -134,6 +134,8 @@ class SimSystem(System):
             node = there.processes.get("node")
             if engine.time >= until:
                 process.run(answer, LaneTimeout(f"{target} on {host}: no handshake in time"))
+            elif (process.host, there.number) in network.rejected:
+                process.run(answer, ConnectionRefusedError(f"the way to host {there.number} refuses"))
             elif there.number != process.host and not network.connects(process.host, there.number):
                 engine.after(0.1, look)
             elif node is None or not there.serves_hosts:
