@@ -15,6 +15,7 @@ import pytest
 ALLOWED = (
     # What a kernel or a file system may deny.
     ("tests/actors/lanes/test_cluster_port.py::", "this kernel has no IPv6"),
+    ("tests/deploy/containers/trial_kubernetes.py::", "a kubelet cannot be confined"),
     ("tests/hosts/test_hosts.py::", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
     ("tests/life/", "test hosts need namespaces, veth, routing rules, TUN, FUSE and loop devices"),
     ("tests/log/test_files.py::", "no ext4 here"),

@@ -35,8 +35,10 @@ class Application(threading.Thread):
         self.errors: list[object] = []
         self.sent: list[bytes] = []
         self.read: dict[tuple[int, int], bytes] = {}
+        # The seconds from the sending of each record to its acknowledgement, and to its reading, and when they ended.
+        self.waits: list[tuple[float, str]] = []
         self.sending, self.reading = True, True
-        settings = settings | {"error_cb": self._note, "log_level": 0, "reconnect.backoff.max.ms": 500}
+        settings = {"error_cb": self._note, "log_level": 0, "reconnect.backoff.max.ms": 500} | settings
         self.producer = rdkafka.Producer(settings | {"enable.idempotence": True})
         self.consumer = rdkafka.Consumer(settings | {"group.id": name, "auto.offset.reset": "earliest"})
         self.consumer.subscribe([TOPIC])
@@ -46,19 +48,24 @@ class Application(threading.Thread):
         if error.code() not in RECONNECTS:
             self.errors.append(error)
 
+    def _on_delivery(self, error: Any, record: Any) -> None:
+        if error:
+            self.errors.append(error)
+        else:
+            self.waits.append((record.latency(), time.strftime("acknowledged at %X")))
+
     def run(self) -> None:
         while self.reading:
             if self.sending:
                 self.sent.append(value := f"{self.name} {len(self.sent)}".encode())
-                self.producer.produce(
-                    TOPIC, value, value, on_delivery=lambda error, _: error and self.errors.append(error)
-                )
+                self.producer.produce(TOPIC, value, value, on_delivery=self._on_delivery)
             self.producer.poll(0)
             for record in self.consumer.consume(1000, 0.02):
                 if record.error():
                     self.errors.append(record.error())
                 elif record.value().startswith(self.name.encode()):
                     self.read[record.partition(), record.offset()] = record.value()
+                    self.waits.append((time.time() - record.timestamp()[1] / 1000, time.strftime("read at %X")))
 
     def go_on(self) -> None:
         goal = len(self.read) + 50

@@ -1,18 +1,20 @@
 """``make containers``: builds the image, and runs the files trial_*.py of this folder against real containers.
 
-    python -m tests.deploy.containers [--quick] [pytest's arguments]
+    python -m tests.deploy.containers [PART…] [--quick] [pytest's arguments]
 
+The part NAME is the file trial_NAME.py. Without parts, all run.
 ``--quick`` does not compile. If the server's source has changed since the last build, the nodes run plain Python.
 """
 
 from __future__ import annotations
 
+import itertools
 import os
 import shutil
 import sys
 from pathlib import Path
 
-from tests.deploy.containers import image, podman
+from tests.deploy.containers import confinement, image, podman
 from tests.harness.hosts import sandbox
 
 DEBIAN = {name: name for name in ("podman", "runc", "catatonit", "iptables", "mmdebstrap")} | {
@@ -20,15 +22,21 @@ DEBIAN = {name: name for name in ("podman", "runc", "catatonit", "iptables", "mm
     "/usr/lib/podman/aardvark-dns": "aardvark-dns",
     "/usr/bin/python3": "python3",
     "dpkg-scanpackages": "dpkg-dev",
+    "containerd": "containerd",
+    "/usr/lib/cni/bridge": "containernetworking-plugins",
+    "prometheus": "prometheus",
 }
 # The programs from conda-forge, and their packages.
 CONDA = {
     "docker-compose": "docker-compose",
-    "kube-apiserver": "kubernetes-server",
-    "kubectl": "kubernetes-client",
+    "kube-apiserver": "kubernetes-server=1.34",
+    "kubelet": "kubernetes-node=1.34",
+    "kubectl": "kubernetes-client=1.34",
+    "coredns": "coredns",
     "etcd": "etcd",
 }
 PROGRAMS = image.CACHE / "conda"
+PARTS = {path.stem.removeprefix("trial_"): str(path) for path in sorted(Path(__file__).parent.glob("trial_*.py"))}
 
 
 def obstacles() -> list[str]:
@@ -57,6 +65,11 @@ def in_sandbox(arguments: list[str]) -> int:
 def main(arguments: list[str]) -> int | str:
     if sandbox.inside():
         return in_sandbox(arguments)
+    parts = list(itertools.takewhile(str.isidentifier, arguments))
+    if unknown := [part for part in parts if part not in PARTS]:
+        return f"there is no part {unknown[0]}; choose from: {' '.join(PARTS)}"
+    arguments = [*(PARTS[part] for part in parts), *arguments[len(parts) :]]
+    os.environ[confinement.CGROUP] = f"logeion-kubelet-{os.getpid()}"
     os.environ["PATH"] = f"{Path(sys.executable).parent}:{PROGRAMS}/bin:{os.environ['PATH']}"
     if found := obstacles():
         return "\n".join(found)
@@ -66,6 +79,7 @@ def main(arguments: list[str]) -> int | str:
         return sandbox.enter(podman.HOME, __package__, *arguments)
     finally:
         podman.remove_cgroups(but=before)
+        confinement.remove_cgroups()
 
 
 if __name__ == "__main__":

@@ -18,7 +18,10 @@ from tests.harness.polling import until
 
 Object = dict[str, Any]
 SERVER, ETCD = "https://127.0.0.1:6443", "http://127.0.0.1:2379"
-CONTROLLERS = "statefulset,disruption,endpointslice,serviceaccount,persistentvolume-binder,pvc-protection"
+SERVICES = "10.96.0.0/24"
+CONTROLLERS = (
+    "statefulset,disruption,endpointslice,serviceaccount,persistentvolume-binder,pvc-protection,garbagecollector"
+)
 
 
 class Api:
@@ -74,6 +77,7 @@ def control_plane(folder: Path) -> Iterator[Api]:
     assert HOME.exists(), "the control plane runs only in the sandbox; try: make containers"
     api = Api(folder)
     certificate, key = api.authority.issue("server", hosts=LOOPBACK)
+    for_kubelet = api.authority.issue("api-server", subject="CN=api-server,O=system:masters")
     with contextlib.ExitStack() as stack, api.http:
 
         def start(program: str, flags: str) -> None:
@@ -85,8 +89,10 @@ def control_plane(folder: Path) -> Iterator[Api]:
         start(
             "kube-apiserver",
             f"""--etcd-servers={ETCD} --bind-address=127.0.0.1 --advertise-address=127.0.0.1
-            --endpoint-reconciler-type=none --service-cluster-ip-range=10.96.0.0/24 --cert-dir={folder}
+            --endpoint-reconciler-type=none --service-cluster-ip-range={SERVICES} --cert-dir={folder}
             --tls-cert-file={certificate} --tls-private-key-file={key} --client-ca-file={api.authority.cert_file}
+            --kubelet-client-certificate={for_kubelet.cert_file} --kubelet-client-key={for_kubelet.key_file}
+            --kubelet-preferred-address-types=InternalIP --feature-gates=PodTopologyLabelsAdmission=true
             --service-account-issuer={SERVER} --service-account-key-file={certificate}
             --service-account-signing-key-file={key} --disable-admission-plugins=TaintNodesByCondition""",
         )

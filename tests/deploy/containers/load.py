@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from typing import Any
 
 import logeion
@@ -13,13 +14,13 @@ from tests.soak.securing import TOPIC, Application
 class Load(Workload):
     """librdkafka's idempotent producer, with acks=all, and a consumer in a group. ``settings`` have Kafka's names."""
 
-    def __init__(self, settings: dict[str, Any]) -> None:
-        self.settings = settings
+    def __init__(self, settings: dict[str, Any], replicas: int = 3) -> None:
+        self.settings, self.replicas = settings, replicas
         self.applications: list[Application] = []
 
     def start(self) -> None:
         with logeion.Admin(config=self.settings) as admin:
-            admin.create_topic(TOPIC, partitions=3, replication_factor=3)
+            admin.create_topic(TOPIC, partitions=3, replication_factor=self.replicas)
         self.applications.append(Application("load", self.settings))
         self.go_on()
 
@@ -30,6 +31,18 @@ class Load(Workload):
         while not application.errors and len(application.read) <= sent:
             application.go_on()
         assert not application.errors, application.errors
+
+    def forget_waits(self) -> None:
+        self.applications[0].waits.clear()
+
+    def longest_waits(self) -> dict[str, float]:
+        """The five longest waits of records that ended in different seconds."""
+        longest = {end: round(wait_s, 2) for wait_s, end in sorted(self.applications[0].waits)}
+        return dict(Counter(longest).most_common(5))
+
+    def has_preferred_leaders(self) -> bool:
+        partitions = self.applications[0].producer.list_topics(TOPIC, timeout=60).topics[TOPIC].partitions
+        return all(partition.leader == partition.replicas[0] for partition in partitions.values())
 
     def finish(self) -> None:
         self.applications[0].finish()

@@ -1,185 +1,202 @@
-"""The files of ``logeion generate kubernetes`` in a real control plane, and their pods as real containers."""
+"""The pods of ``logeion generate kubernetes`` under a real kubelet, and the recipes of docs/operate/kubernetes.md."""
 
 from __future__ import annotations
 
 import contextlib
-import itertools
+import json
+import re
+import subprocess
+import textwrap
 import time
 from collections.abc import Iterator
-from datetime import UTC, datetime, timedelta
-from pathlib import Path
+from functools import partial
 
+import httpx
 import pytest
+from confluent_kafka.admin import AdminClient
 
-from logeion.cli.kit import profiles
-from tests.deploy.containers.control_plane import Api, control_plane
+from tests.console.dashboards import prometheus_in, without_data
+from tests.deploy.containers import confinement
+from tests.deploy.containers.control_plane import control_plane
+from tests.deploy.containers.deployment import Deployment
+from tests.deploy.containers.kubelet import OUTSIDE, Host, running_host
 from tests.deploy.containers.load import Load
-from tests.deploy.containers.podman import podman
-from tests.deploy.containers.pods import Pods
-from tests.harness.in_process import run
+from tests.deploy.containers.pod_monitor import translate_pod_monitor
+from tests.deploy.containers.podman import IMAGE
 from tests.harness.polling import until
 from tests.harness.soak import soak
+from tests.harness.tools import ROOT
 
-pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(1200)]
+pytestmark = [pytest.mark.second_tier, pytest.mark.timeout(1800)]
 
-NAMES = ["logeion-1", "logeion-2", "logeion-3"]
+MANUAL = (ROOT / "docs/operate/kubernetes.md").read_text()
 THROTTLED = "follower.replication.throttled"
 
 
 @pytest.fixture(scope="module")
-def api(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Api]:
-    with control_plane(tmp_path_factory.mktemp("kubernetes")) as api:
-        # The scheduler prefers the large host. The reserved one must not block a fourth pod.
-        for name, cores in {"a": 1000, "b": 4, "c": 4}.items():
-            api.add_host(name, cores)
-        api.add_host("reserved", 4, {"key": "reserved", "effect": "NoSchedule"})
-        yield api
+def host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Host]:
+    if obstacle := confinement.obstacle():
+        pytest.skip(f"a kubelet cannot be confined: {obstacle}")
+    with (
+        control_plane(tmp_path_factory.mktemp("api")) as api,
+        running_host(api, tmp_path_factory.mktemp("host")) as host,
+    ):
+        yield host
 
 
-class Deployment(Pods):
-    """A generated folder, and what an operator or an accident does to its cluster."""
-
-    def create(self, *flags: str) -> None:
-        self.api.add_namespace(self.namespace)
-        run("generate", "kubernetes", "--namespace", self.namespace, "--out", self.folder, *flags)
-        # Only the readiness probe holds an update back.
-        self.edit("logeion.yaml", "minReadySeconds: 30", "minReadySeconds: 0")
-        self.await_ready("the first start")
-        assert sorted(pod.manifest["spec"]["nodeName"] for pod in self.running.values()) == ["a", "b", "c"]
-        seen = podman("exec", self.running["logeion-1"].container, "cat", "/proc/self/status", "/proc/mounts")
-        for applied in ("Uid:\t9092", f"CapBnd:\t{0:016}", "NoNewPrivs:\t1", " / overlay ro,"):
-            assert applied in seen
-
-    def edit(self, name: str, old: str, new: str) -> None:
-        text = (self.folder / name).read_text()
-        assert old in text
-        (self.folder / name).write_text(text.replace(old, new))
-        self.api.apply(self.folder)
-
-    def await_ready(self, what: str, pods: int = 3) -> None:
-        self.until(lambda: [pod.ready for pod in self.running.values()] == [True] * pods, what)
-
-    def command(self, line: str) -> str:
-        """As ``kubectl exec logeion-1 -- logeion …``."""
-        return podman("exec", self.running["logeion-1"].container, "logeion", *line.split())
-
-    def may_evict(self, name: str) -> bool:
-        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
-        answer = self.api.http.post(f"{self.path}/pods/{name}/eviction?dryRun=All", json=eviction)
-        assert answer.is_success or "disruption budget" in answer.text, answer.text
-        return answer.is_success
-
-    def kill_a_container(self, load: Load) -> None:
-        self.until(lambda: self.may_evict("logeion-1"), "a budget for one pod")
-        self.kill("logeion-2")
-        load.go_on()
-        others = [self.running[name] for name in ("logeion-1", "logeion-3")]
-        self.until(lambda: all(pod.answers("readinessProbe") for pod in others), "two ready pods")
-        self.until(lambda: not self.may_evict("logeion-1"), "a spent budget")
-        podman("start", self.running["logeion-2"].container)
-        self.await_ready("the return of the killed container")
-
-    def update(self) -> None:
-        """A changed setting replaces all pods. The first new pod serves, but a throttle keeps it from catching up."""
-        self.command(f"topic config orders --set {THROTTLED}.replicas=*")
-        self.command(f"cluster config --node 3 --set {THROTTLED}.rate=300")
-        self.edit("node.toml", "[topics]", "[replica]\nfetch_max_bytes = 500\n[topics]")
-        self.until(lambda: self.stopped and len(self.running) == 3, "the first new pod")
-        pod = self.running["logeion-3"]
-        self.until(lambda: pod.answers("readinessProbe", "/readyz"), "the new pod serves")
-        pod.results["readinessProbe"] = results = []
-        self.until(lambda: len(results) >= 3, "three probes")
-        assert not any(results) and self.stopped == ["logeion-3"] and not self.may_evict("logeion-1")
-        self.command(f"cluster config --node 3 --unset {THROTTLED}.rate")
-        self.until(lambda: self.stopped == NAMES[::-1], "the rolling update")
-        self.await_ready("the last new pod")
-        self.api.kubectl("-n", self.namespace, "rollout", "status", "statefulset/logeion", "--timeout=60s")
-
-    def replace_all(self) -> None:
-        """All pods return with each other's addresses, and DNS tells the old ones at first."""
-        old = [self.running[name].address for name in NAMES]
-        self.stale_dns = True
-        podman("kill", "--signal", "TERM", *(pod.container for pod in self.running.values()))
-        podman("wait", *(pod.container for pod in self.running.values()))
-        self.edit("logeion.yaml", "replicas: 3", "replicas: 0")
-        self.until(lambda: not self.running, "no pods")
-        self.addresses = itertools.chain(old[1:], old[:1], self.addresses)
-        self.edit("logeion.yaml", "replicas: 0", "replicas: 3")
-        self.until(lambda: sum("readinessProbe" in pod.results for pod in self.running.values()) == 3, "live pods")
-        self.stale_dns = False
-        self.await_ready("the restart of all pods")
-
-    def grow_and_shrink(self) -> None:
-        self.edit("logeion.yaml", "replicas: 3", "replicas: 4")
-        self.await_ready("a fourth pod", 4)
-        self.command("cluster rebalance --yes")
-        self.command("cluster drain 4 --yes")
-        self.edit("logeion.yaml", "replicas: 4", "replicas: 3")
-        self.await_ready("three pods again")
-        self.command("cluster decommission 4 --yes")
+@pytest.fixture
+def cluster(host: Host, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Deployment]:
+    host.set_zone(None)
+    with contextlib.closing(Deployment(host, tmp_path_factory.mktemp("team"))) as cluster:
+        yield cluster
 
 
-@pytest.mark.parametrize("kind", ["plain", "secure"])
-def test_the_pods_lose_no_record_through_a_kill_and_a_rolling_update(api: Api, kind: str, tmp_path: Path) -> None:
-    with contextlib.closing(Deployment(api, kind, tmp_path)) as cluster:
-        secure = kind == "secure"
-        cluster.create(*(["--secure", "--registry-port", "8081"] if secure else []))
-        settings = dict(profiles.load(str(tmp_path / "admin.properties")).properties) if secure else {}
-        settings.pop("admin.token", None)
-        settings["bootstrap.servers"] = f"logeion-nodes.{kind}.svc.cluster.local:{9093 if secure else 9092}"
-        load = Load(settings)
-        records = soak(load, [lambda: cluster.kill_a_container(load), cluster.update, load.go_on])
-        if secure:
-            cluster.grow_and_shrink()
-        else:
-            cluster.replace_all()
-        cluster.command("cluster health --wait 60")
-        assert "restart" in cluster.command("actor restart partition/orders-0 --yes")
-        assert load.judge() == records
+def blocks(heading: str) -> list[str]:
+    """The blocks of code in this section of the manual."""
+    return re.findall(r"^```\w+\n(.*?)^```", MANUAL.partition(f"# {heading}\n")[2].partition("\n#")[0], re.S | re.M)
 
 
-@pytest.mark.parametrize(
-    ("namespace", "name", "flags"),
-    [
-        ("7", "no", "--storage 1.5Ti --storage-class 1 --image registry.example:5000/a/b:1.0"),
-        ("n" * 63, "a" * 52, "--secure --registry-port 8081 --cluster-domain k.test"),
-    ],
-    ids=["words of YAML", "longest names"],
-)
-def test_unusual_options_give_valid_pods(api: Api, namespace: str, name: str, flags: str, tmp_path: Path) -> None:
-    api.add_namespace(namespace)
-    flags += f" --namespace {namespace} --name {name} --replicas 5"
-    run("generate", "kubernetes", "--out", tmp_path, *flags.split())
-    api.apply(tmp_path)
-    until(lambda: len(api.request("GET", f"/api/v1/namespaces/{namespace}/pods")["items"]) == 5, 60, "five pods")
+def status_of(url: str) -> int | None:
+    with contextlib.suppress(httpx.TransportError):
+        return httpx.get(url, trust_env=False).status_code
+    return None
 
 
-def test_an_update_begins_while_a_pod_is_down_and_pauses_after_a_ready_pod(api: Api, tmp_path: Path) -> None:
-    """Two statements of the manual about Kubernetes itself. No container runs."""
-    path = "/api/v1/namespaces/idle/pods"
+def racks(load: Load) -> list[str | None]:
+    admin = AdminClient(load.settings)
+    return [node.rack for node in admin.describe_cluster().result(60).nodes]
 
-    def uids() -> dict[str, str]:
-        return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in api.request("GET", path)["items"]}
 
-    def ready_since(name: str, seconds: int) -> None:
-        since = datetime.now(UTC) - timedelta(seconds=seconds)
-        ready = {"type": "Ready", "status": "True", "lastTransitionTime": since.isoformat()}
-        api.request("PATCH", f"{path}/{name}/status", {"status": {"phase": "Running", "conditions": [ready]}})
+def test_one_small_pod_serves_and_keeps_its_records(cluster: Deployment) -> None:
+    cluster.generate("--registry-port", "8081", replicas=1)
+    cluster.apply()
+    cluster.await_ready("the first start", 1)
+    seen = cluster.shell("kubectl exec logeion-1 -- cat /proc/self/status /proc/mounts /proc/net/route")
+    for applied in ("Uid:\t9092", f"CapBnd:\t{0:016}", "NoNewPrivs:\t1", " / overlay ro,"):
+        assert applied in seen
+    assert "eth0\t00000000" not in seen, "the pod has a default route"
+    until(lambda: status_of(f"http://logeion.{cluster.namespace}.svc.cluster.local:8081/subjects") == 200, 90)
+    forward = ["kubectl", "--kubeconfig", cluster.api.kubeconfig, "--cache-dir", cluster.api.folder / "cache"]
+    with subprocess.Popen([*forward, "port-forward", "logeion-1", "9644"]) as process:
+        try:
+            until(lambda: status_of("http://localhost:9644/") == 200, 60)
+        finally:
+            process.kill()
+    load = Load(cluster.client_settings(), replicas=1)
+    cluster.edit("node.toml", "[topics]", "[topics]\npartitions = 2")
+    soak(load, [lambda: cluster.update("a setting")])
+    assert racks(load) == [None]
+    cluster.command("cluster health --wait 60")
 
-    def await_replaced(name: str) -> None:
-        until(lambda: uids().get(name, old[name]) != old[name], 90, f"a new {name}")
 
-    api.add_namespace("idle")
-    run("generate", "kubernetes", "--out", tmp_path, "--namespace", "idle")
-    api.apply(tmp_path)
-    until(lambda: list(uids()) == NAMES, 60)
-    old = uids()
-    for name in NAMES[1:]:
-        ready_since(name, 60)
-    api.kubectl("-n", "idle", "rollout", "restart", "statefulset/logeion")
-    await_replaced("logeion-3")
-    ready_since("logeion-3", 0)
-    time.sleep(2)  # nothing may happen
-    assert uids().get("logeion-2") == old["logeion-2"]
-    ready_since("logeion-3", 60)
-    await_replaced("logeion-2")
+def test_the_recipes_for_outside_clients_prometheus_zones_and_larger_volumes(cluster: Deployment) -> None:
+    cluster.host.set_zone("1")
+    cluster.generate("--secure", "--registry-port", "8081")
+    variable, service = blocks("Clients outside Kubernetes")
+    cluster.edit("logeion.yaml", "client.properties\n", "client.properties\n" + textwrap.indent(variable, " " * 12))
+    with open(cluster.folder / "logeion.yaml", "a") as file:
+        file.writelines(service.replace("-1", f"-{node}").replace("31001", f"3100{node}") for node in (1, 2, 3))
+    cluster.edit("kustomization.yaml", "--node '", f"--node '{OUTSIDE},")
+    cluster.shell("cd deploy; tail -n 1 kustomization.yaml | cut -c 3- | sh")
+    cluster.apply()
+    cluster.await_ready("the first start")
+    load = Load(cluster.client_settings() | {"bootstrap.servers": f"{OUTSIDE}:31001,{OUTSIDE}:31002"})
+    soak(load, [partial(step, cluster) for step in (scrape_metrics, enlarge_volumes)])
+    brokers = AdminClient(load.settings).list_topics(timeout=60).brokers.values()
+    assert {(broker.host, broker.port) for broker in brokers} == {(OUTSIDE, 31000 + node) for node in (1, 2, 3)}
+    assert racks(load) == ["1"] * 3
+
+
+def scrape_metrics(cluster: Deployment) -> None:
+    (cluster.folder / "prometheus.yml").write_text(json.dumps(translate_pod_monitor(cluster)))
+    wanted = ['sum(up{job=~"logeion.*"}) == 4', "sum(kafka_brokers) == 3", 'logeion_memory_bytes{instance="logeion-3"}']
+    with prometheus_in(cluster.folder) as evaluate:
+        assert not without_data(evaluate, [*wanted, "count(up) == 4"], 120)
+
+
+def enlarge_volumes(cluster: Deployment) -> None:
+    before = cluster.containers()
+    cluster.edit("logeion.yaml", "storage: 10Gi", "storage: 200Gi")
+    cluster.shell(*blocks("Larger volumes"))
+    cluster.api.kubectl("rollout", "status", "statefulset/logeion")
+    claims = cluster.api.request("GET", f"{cluster.path}/persistentvolumeclaims")["items"]
+    assert [claim["spec"]["resources"]["requests"]["storage"] for claim in claims] == ["200Gi"] * 3
+    assert all(status["containerID"] == before[name]["containerID"] for name, status in cluster.containers().items())
+
+
+def test_the_pods_lose_no_record_through_faults_and_a_change_of_their_number(cluster: Deployment) -> None:
+    cluster.generate()
+    cluster.edit("node.toml", "[topics]", "[replica]\nfetch_max_bytes = 500\n[topics]")
+    cluster.apply()
+    cluster.await_ready("the first start")
+    load = Load(cluster.client_settings())
+    records = soak(load, [lambda: kill_and_throttle(cluster, load)])
+    grow_and_shrink(cluster)
+    swap_addresses(cluster)
+    cluster.command("cluster health --wait 60")
+    assert "restart" in cluster.command("actor restart partition/orders-0 --yes")
+    assert load.judge() == records
+
+
+def kill_and_throttle(cluster: Deployment, load: Load) -> None:
+    """The killed container returns and serves. It is not ready while a throttle keeps it from catching up."""
+    cluster.until(lambda: cluster.may_evict("logeion-1"), "a budget for one pod")
+    cluster.command(f"topic config orders --set {THROTTLED}.replicas=*")
+    cluster.command(f"cluster config --node 3 --set {THROTTLED}.rate=300")
+    container = cluster.containers()["logeion-3"]["containerID"].removeprefix("containerd://")
+    cluster.host.ctr("tasks", "kill", "--all", "--signal", "KILL", container)
+    load.go_on()
+    cluster.until(lambda: cluster.containers()["logeion-3"]["restartCount"], "the container's restart")
+    cluster.until(lambda: status_of(f"http://{cluster.addresses()['logeion-3']}:9644/readyz") == 200, "it serves")
+    time.sleep(8)  # nothing may happen
+    assert not cluster.containers()["logeion-3"]["ready"] and not cluster.may_evict("logeion-1")
+    cluster.command(f"cluster config --node 3 --unset {THROTTLED}.rate")
+    cluster.await_ready("it has caught up")
+
+
+def grow_and_shrink(cluster: Deployment) -> None:
+    cluster.host.add_volume()
+    cluster.scale(4)
+    cluster.await_ready("a fourth pod", 4)
+    cluster.command("cluster rebalance --yes")
+    cluster.command("cluster drain 4 --yes")
+    cluster.scale(3)
+    cluster.await_ready("three pods again")
+    cluster.command("cluster decommission 4 --yes")
+
+
+def swap_addresses(cluster: Deployment) -> None:
+    """All pods stop, and return with each other's addresses."""
+    first, *others = cluster.addresses().values()
+    cluster.scale(0)
+    cluster.until(lambda: not cluster.pods(), "no pods")
+    for node, address in enumerate([*others, first], 1):
+        cluster.host.set_next_address(address)
+        cluster.scale(node)
+        cluster.until(lambda node=node: len(cluster.addresses()) == node, f"an address for pod {node}")
+    assert list(cluster.addresses().values()) == [*others, first]
+    cluster.await_ready("the restart of all pods")
+
+
+def test_no_record_waits_for_dns_in_three_rolling_updates(cluster: Deployment) -> None:
+    def update(name: str, old: str, new: str) -> None:
+        cluster.edit(name, old, new)
+        cluster.update(f"a change of {name}")
+        print(f"the longest waits so far: {load.longest_waits()}")
+
+    cluster.generate("--secure")
+    cluster.apply()
+    cluster.await_ready("the first start")
+    cluster.host.ctr("images", "tag", IMAGE, f"{IMAGE}-2")
+    # This is librdkafka's default, which the other loads shorten.
+    load = Load(cluster.client_settings() | {"reconnect.backoff.max.ms": 10_000})
+    steps = [
+        load.forget_waits,
+        lambda: update("node.toml", "[topics]", "[topics]\npartitions = 2"),
+        lambda: update("logeion.yaml", IMAGE, f"{IMAGE}-2"),
+        lambda: update("logeion.yaml", "memory: 2Gi", "memory: 3Gi"),
+        lambda: cluster.until(load.has_preferred_leaders, "the return of the leaders"),
+    ]
+    soak(load, steps)
+    print(f"the longest waits: {load.longest_waits()}")
+    assert max(load.longest_waits().values()) <= 5
