@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from logeion.actors.storage import journal_syncs
+from logeion.actors.storage import journal_syncs, sync_machine
 from logeion.actors.storage.journal_syncs import GROUPS, MAX_AGE_S, RENEWALS_BY
 from logeion.actors.storage.shared_syncs import WRITTEN_ALONG
 from logeion.actors.storage.sync_machine import JOIN_PAUSE_S, MANY_LOGS
@@ -158,6 +158,8 @@ def test_a_power_cut_loses_no_acknowledged_record_in_any_order_of_syncs(world, m
     monkeypatch.setattr(journal, "STEP_BYTES", 256)
     monkeypatch.setattr(journal, "FULL_BYTES", 1024)
     monkeypatch.setattr(journal_syncs, "GROUP_MAX", 1)
+    if seed % 2:
+        monkeypatch.setattr(sync_machine, "JOIN_PAUSE_S", 1.0)  # so that renewals meet idle logs
     chance, served, suspended = random.Random(seed), joined(world, 3), set()
     loop, given = world.system.loop, world.system.pool.given
     weights = {"small": 30, "thread": 30, "time": 4, "large": 1, "roll": 1, "suspend": 2, "cut": 6}
@@ -203,3 +205,53 @@ def test_the_saved_end_excludes_records_that_only_the_journal_has(world):
     segment = replica.log.store.path(replica.log.active.name + names.LOG)
     assert b"only in the journal" not in after_power_cut(world).names[segment].data
     assert replica.log.store.decoded(names.SYNCED_END, checkpoints.decode_synced_end) == JOINED + 1
+
+
+@pytest.mark.parametrize("pause_s", range(28, 64, 4))
+def test_logs_that_are_back_from_a_pause_wait_for_no_segment_at_the_end_of_the_journal(world, pause_s):
+    served = joined(world, 9)
+    wait(world, pause_s)
+    produce(world, served, times=JOINED + 1)
+    for _ in range(int(MAX_AGE_S)):
+        world.system.loop.pass_time(1)
+        assert all(is_acknowledged_without_a_thread(world, replica) for replica in served)
+        world.go_on()
+    disk = after_power_cut(world)
+    assert [reopen(disk, replica).end_offset for replica in served] == [replica.ends[-1] for replica in served]
+
+
+def test_an_append_that_meets_the_renewal_of_its_idle_log_is_durable(world):
+    (replica,) = joined(world, 1)
+    wait(world, JOIN_PAUSE_S + 1)
+    replica.syncer.renew()
+    produce(world, [replica])
+    assert links(world.disk) == []
+    assert reopen(after_power_cut(world), replica).end_offset == replica.ends[-1] == JOINED + 1
+
+
+def test_a_log_that_joins_late_is_ready_for_the_next_journal_at_once(world):
+    early, late = world.serve(2)
+    for replica in early, late:
+        replica.syncer.allow_journal(True)
+    produce(world, [early], times=JOINED)
+    wait(world, MAX_AGE_S - 1)
+    produce(world, [late], times=JOINED - 1)
+    assert not is_acknowledged_without_a_thread(world, late)
+    world.system.pool.work()
+    world.system.loop.run()
+    for _ in range(2):
+        assert is_acknowledged_without_a_thread(world, late)
+        world.system.loop.pass_time(1)
+    assert reopen(after_power_cut(world), late).end_offset == JOINED + 2
+
+
+@pytest.mark.parametrize(("stall_s", "ends"), [(0.3, False), (0.5, True)])
+def test_a_journal_of_many_logs_outlasts_a_short_stall_of_the_disk(world, stall_s, ends):
+    first, second, *_ = joined(world, 200)
+    world.system.waits_for_disk = False
+    assert not is_acknowledged_without_a_thread(world, first)
+    world.system.pool.given.pop()
+    second.produce()
+    world.system.loop.pass_time(stall_s)
+    world.go_on()
+    assert (first.ends[-1], second.ends[-1]) == (JOINED, JOINED + ends)
