@@ -18,10 +18,10 @@ class Load(Workload):
         self.settings, self.replicas = settings, replicas
         self.applications: list[Application] = []
 
-    def start(self) -> None:
+    def start(self, **for_librdkafka: Any) -> None:
         with logeion.Admin(config=self.settings) as admin:
             admin.create_topic(TOPIC, partitions=3, replication_factor=self.replicas)
-        self.applications.append(Application("load", self.settings))
+        self.applications.append(Application("load", self.settings | for_librdkafka))
         self.go_on()
 
     def go_on(self) -> None:

@@ -188,8 +188,7 @@ def test_no_record_waits_for_dns_in_three_rolling_updates(cluster: Deployment) -
     cluster.apply()
     cluster.await_ready("the first start")
     cluster.host.ctr("images", "tag", IMAGE, f"{IMAGE}-2")
-    # This is librdkafka's default, which the other loads shorten.
-    load = Load(cluster.client_settings() | {"reconnect.backoff.max.ms": 10_000})
+    load = Load(cluster.client_settings())
     steps = [
         load.forget_waits,
         lambda: update("node.toml", "[topics]", "[topics]\npartitions = 2"),
@@ -197,6 +196,7 @@ def test_no_record_waits_for_dns_in_three_rolling_updates(cluster: Deployment) -
         lambda: update("logeion.yaml", "memory: 2Gi", "memory: 3Gi"),
         lambda: cluster.until(load.has_preferred_leaders, "the return of the leaders"),
     ]
-    soak(load, steps)
+    # This is librdkafka's default, which the other loads shorten.
+    soak(load, steps, **{"reconnect.backoff.max.ms": 10_000})
     print(f"the longest waits: {load.longest_waits()}")
     assert max(load.longest_waits().values()) <= 5
