@@ -90,6 +90,7 @@ class FetchCall(WaitingFetch):
 
     __slots__ = (
         "_asked_quorum",
+        "_got_confirmation",
         "_listened",
         "_open_questions",
         "_task",
@@ -130,6 +131,7 @@ class FetchCall(WaitingFetch):
         self._listened = False
         self._open_questions = 0
         self._asked_quorum = False
+        self._got_confirmation = False
         self._task: asyncio.Task[None] | None = None
         exchange.on_closed = self._end
         visit.attend(self.wake)
@@ -169,7 +171,7 @@ class FetchCall(WaitingFetch):
         if final or not self._listened:
             self._listened = True
             self.partitions.sources.listen()
-        if cluster.confirmation.confirmed:
+        if cluster.confirmation.confirmed or self._got_confirmation:
             leadership = CONFIRMED
         else:
             leadership = Leadership.LAPSED if cluster.confirmation.since(self.began) else UNCONFIRMED
@@ -258,8 +260,10 @@ class FetchCall(WaitingFetch):
         self._spawn(self._confirm(timeout_s, final))
 
     async def _confirm(self, timeout_s: float, final: bool) -> None:
-        await self.cluster.confirmation.confirm(timeout_s)
+        # A slow confirmation has expired when it comes. It counts only for the attempt that has waited for it.
+        self._got_confirmation = await self.cluster.confirmation.confirm(timeout_s)
         self.attempt(final=final)
+        self._got_confirmation = False
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         self._task = spawn(self.cluster.loop, work)

@@ -36,7 +36,7 @@ class Leadership(Enum):
 
     UNCONFIRMED = "no confirmation has held since the request came"
     LAPSED = "a confirmation has held since the request came, but has run out"
-    CONFIRMED = "a confirmation holds"
+    CONFIRMED = "a confirmation holds, or has just come for this request"
 
 
 class Action(Enum):

@@ -96,8 +96,10 @@ class Confirmation:
 
     async def confirm(self, timeout_s: float, *, began: float | None = None) -> bool:
         """Wait for a confirmation, one asked for after ``began`` if that is given; False if it takes too long."""
-        deadline = self._cluster.loop.time() + timeout_s
-        while not (self.confirmed if began is None else self._single_node or self._confirmed_at >= began):
+        now = self._cluster.loop.time()
+        # With distant voters, each answer may have expired when it comes. It still serves the earlier callers.
+        deadline, asked_from = now + timeout_s, now if began is None else began
+        while not (self._single_node or self._confirmed_at >= asked_from or (began is None and self.confirmed)):
             left = deadline - self._cluster.loop.time()
             if left <= 0:
                 return False

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import pytest
+
 from logeion.actors import messages as m
 from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.records.list_offsets import list_offsets
@@ -27,6 +29,7 @@ class Controller:
 
     def __init__(self) -> None:
         self.asked = 0
+        self.delay_s = 0.0
         self.quorum: m.QuorumDescribed | None = None
 
     async def request(self, message: m.Message, timeout_s: float) -> m.Message:
@@ -34,6 +37,8 @@ class Controller:
         if self.quorum is None:
             await asyncio.sleep(min(timeout_s, 0.05))  # nothing may happen
             return m.Refused(code=Code.NOT_CONTROLLER, reason="nobody leads")
+        if self.delay_s:
+            await asyncio.sleep(self.delay_s)  # nothing may happen
         return self.quorum
 
 
@@ -98,6 +103,16 @@ def test_who_must_be_right_is_confirmed_by_a_question_that_was_asked_after_he_ca
     in_cluster(tmp_path, body)
 
 
+def test_an_answer_that_takes_over_half_a_session_serves_only_those_who_waited_for_it(tmp_path: Path) -> None:
+    async def body(gateway: GatewayState, controller: Controller) -> None:
+        controller.quorum, controller.delay_s = quorum(len(RECORDS), 20, 20), 0.25
+        for asked in (1, 2):
+            assert await gateway.cluster.confirmation.confirm(3)
+            assert controller.asked == asked and not gateway.cluster.confirmation.confirmed
+
+    in_cluster(tmp_path, body)
+
+
 def test_a_controller_that_refuses_at_once_is_not_asked_without_a_pause(tmp_path: Path) -> None:
     """As while the quorum elects a leader, when there is enough to do."""
 
@@ -135,7 +150,10 @@ def test_a_controller_that_was_stopped_itself_is_not_believed(tmp_path: Path) ->
     in_cluster(tmp_path, body)
 
 
-def test_beyond_the_end_of_a_log_is_out_of_range_only_when_it_is_certain_whose_log_that_is(tmp_path: Path) -> None:
+@pytest.mark.parametrize("delay_s", [0.0, 0.25])
+def test_beyond_the_end_of_a_log_is_out_of_range_only_when_it_is_certain_whose_log_that_is(
+    tmp_path: Path, delay_s: float
+) -> None:
     async def body(gateway: GatewayState, controller: Controller) -> None:
         topic = gateway.cluster.image.topic_by_id(ORDERS)
         assert topic is not None
@@ -144,7 +162,7 @@ def test_beyond_the_end_of_a_log_is_out_of_range_only_when_it_is_certain_whose_l
         leader.answer(state(10))
         await asyncio.sleep(0.1)  # nothing may happen
         assert reader.answers == [], "perhaps it is an old leader's log"
-        controller.quorum = quorum(len(RECORDS), 20, 20)
+        controller.quorum, controller.delay_s = quorum(len(RECORDS), 20, 20), delay_s
         while not reader.answers:
             await asyncio.sleep(0.01)
         assert reader.answers[0].responses[0].partitions[0].error_code == OUT_OF_RANGE
