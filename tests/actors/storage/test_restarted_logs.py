@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import random
 import threading
 from collections.abc import AsyncIterator
 from functools import partial
@@ -17,6 +18,7 @@ from logeion.actors.runtime.resident import KILLED
 from logeion.actors.runtime.system import System
 from logeion.actors.storage import shell
 from logeion.actors.storage.epoch_sync import EpochSync
+from logeion.actors.storage.journal_syncs import MAX_AGE_S
 from logeion.log.config import LogConfig
 from logeion.log.disk.files import Files
 from logeion.log.formats import names
@@ -110,6 +112,53 @@ def test_logs_that_were_in_a_journal_join_the_next_by_one_sync_before_their_firs
     produce(world, served[:1])
     assert served[0].ends == [RECORDS + 1] and served[0].log.durability.stored_end == RECORDS
     check_power_cuts(world, served[0], RECORDS + 1, [(0, 0), (1, RECORDS)])
+
+
+def rejoin(world: SyncWorld, count: int) -> list[Served]:
+    served = [Served(world, number, segment_bytes=1 << 24) for number in range(count)]
+    for replica in served:
+        replica.syncer.allow_journal(True)
+    return served
+
+
+def test_a_failed_first_sync_keeps_the_records_of_the_old_journal() -> None:
+    world = restart(make_old_logs(1)[0])
+    (replica,) = rejoin(world, 1)
+    world.disk.fail("sync", ".log", errno.EIO)
+    produce(world, [replica])
+    assert len(replica.errors) == 1 and not replica.ends
+    world.disk.crash_host("lost", "kept")
+    assert len(records_of(reopen(world.disk, replica, accept_cut=True))) == RECORDS
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_a_power_cut_after_any_kills_of_the_worker_loses_no_acknowledged_record(seed: int) -> None:
+    chance, (world, served) = random.Random(seed), make_old_logs(2)
+    acknowledged = [RECORDS] * len(served)
+    weights = {"append": 10, "thread": 14, "kill": 3, "time": 3, "roll": 1, "cut": 4}
+    for step in chance.choices(list(weights), list(weights.values()), k=100):
+        acknowledged = [max([end, *replica.ends]) for end, replica in zip(acknowledged, served, strict=True)]
+        replica, world.system.waits_for_disk = chance.choice(served), chance.random() < 0.5
+        if step == "append":
+            replica.produce()
+        elif step == "thread":
+            world.system.pool.work()
+        elif step == "kill":
+            world = restart(world)
+            served = rejoin(world, len(served))
+        elif step == "time":
+            world.system.loop.pass_time(MAX_AGE_S * chance.choice([0.25, 0.8]))
+        elif step == "roll":
+            replica.log.roll()
+        else:
+            disk = world.disk.fork()
+            disk.crash_host("lost", chance.choice(["lost", "kept"]))
+            for end, replica in zip(acknowledged, served, strict=True):
+                assert list(records_of(reopen(disk, replica)))[:end] == list(range(end))
+        if chance.random() < 0.7:
+            world.system.loop.run()
+    produce(world, served)
+    assert all(replica.ends[-1] == replica.log.end_offset and not replica.errors for replica in served)
 
 
 class Starting(House):
