@@ -220,17 +220,17 @@ class Cluster:
 
     async def _name_writers_permissions(self, names: frozenset[str]) -> None:
         """Only writers create topics. A refused creation has the code of a hidden topic, so this asks without one."""
-        failed = {name: self.metadata.failed.get(name) for name in sorted(names)}
-        refused = {name: error for name, error in failed.items() if isinstance(error, TopicAuthorizationFailedError)}
+        refused = [name for name in names if isinstance(self.metadata.failed.get(name), TopicAuthorizationFailedError)]
         if not refused:
             return
-        topics, missing = [MetadataRequestTopic(name=name) for name in refused], []
+        topics, missing = [MetadataRequestTopic(name=name) for name in sorted(refused)], []
         with contextlib.suppress(LogeionError):
             request = MetadataRequest(topics=topics, allow_auto_topic_creation=False)
             answer = cast(MetadataResponse, await self.call(METADATA, request))
             missing = [topic.name for topic in answer.topics if topic.error_code == UnknownTopicOrPartitionError.code]
-        for name, error in refused.items():
-            if name in self.metadata.failed:
+        for name in refused:
+            # Another refresh may have brought a newer result meanwhile.
+            if error := self.metadata.failed.get(name):
                 self.metadata.failed[name] = name_permission(error, "CREATE" if name in missing else "WRITE")
 
     def _forget_refresh(self, key: frozenset[str] | None, done: asyncio.Task[None]) -> None:

@@ -295,7 +295,7 @@ class WorkerMachine:
                 return session.fetch(room, self._max_bytes, wait_ms, now)
         return None
 
-    def _make_error(self, code: int, message: str | None, source: Source | None = None) -> LogeionError:
+    def _make_error(self, code: int, message: str | None, source: Source | None = None) -> KafkaError:
         where = f"{source.topic}[{source.partition}] of " if source else ""
         error = refusal(code, f"{where}group {self._group!r}", message)
         if "the WRITE permission" in str(error):  # the broker names the dead-letter topic

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 from contextlib import suppress
 from typing import TYPE_CHECKING
 
@@ -104,7 +103,7 @@ def create(
                 )
                 info = None
                 # The permission to create a topic does not include that to describe it.
-                with contextlib.suppress(TopicAuthorizationFailedError):
+                with suppress(TopicAuthorizationFailedError):
                     info = await admin.topic(name)
             except KafkaError as error:
                 failed.append(as_cli_error(error))
