@@ -3,13 +3,28 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
+from collections.abc import Mapping
 
 from .config import Config
-from .kafka_variables import find_security
+from .kafka_variables import find_security, find_variables
 
 # The Dockerfile sets this variable to the path of its volume.
 VOLUME = "LOGEION_IMAGE_VOLUME"
+# Where users mount the settings of Kafka's images. Our image has no such file.
+PROPERTIES_FILES = [
+    f"{folder}/{name}"
+    for folder in (
+        "/mnt/shared/config",
+        "/opt/kafka/config",
+        "/etc/kafka",
+        "/bitnami/kafka/config",
+        "/opt/bitnami/kafka/config",
+    )
+    for name in ("server.properties", "kraft/server.properties", "kafka.properties")
+]
+_PROPERTIES_BYTES_MAX = 1 << 20
 
 
 def is_mounted_secret(name: str) -> bool:
@@ -20,9 +35,30 @@ def is_mounted_secret(name: str) -> bool:
         return False
 
 
+def find_properties_files() -> list[str]:
+    """The mounted files with Kafka's settings."""
+    return [path for path in PROPERTIES_FILES if os.path.isfile(path)]
+
+
+def find_kafka_security(environment: Mapping[str, str]) -> list[str]:
+    """The variables that ask for security, or else the mounted files that do. An unreadable file counts."""
+    return find_security(environment) or [path for path in find_properties_files() if _has_security(path, environment)]
+
+
+def _has_security(path: str, environment: Mapping[str, str]) -> bool:
+    try:
+        with open(path, encoding="latin-1") as file:
+            text = re.sub(r"\\\n[ \t]*", "", file.read(_PROPERTIES_BYTES_MAX))
+    except OSError:
+        return True
+    pairs = re.findall(r"^[ \t]*([\w.-]+)[ \t=:]+(.*)", text.replace("\\", ""), re.MULTILINE)
+    pairs += [(setting, environment[name]) for setting, name in find_variables(environment).items()]
+    return bool(find_security({f"KAFKA_{setting}": value for setting, value in pairs}))
+
+
 def list_security_warnings(config: Config) -> list[str]:
-    """A warning for the log and for health, if Kafka's variables ask for security and the node is open."""
-    names = find_security(os.environ) if os.environ.get(VOLUME) else []
+    """A warning for the log and for health, if Kafka's settings ask for security and the node is open."""
+    names = find_kafka_security(os.environ) if os.environ.get(VOLUME) else []
     ports = [str(each.port) for each in config.listeners.all() if not each.uses_sasl and each.client_auth != "required"]
     if not names or not ports or (config.acls.enabled and not config.acls.allow_if_no_acl):
         return []

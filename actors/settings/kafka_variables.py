@@ -18,6 +18,8 @@ from .translation import translated
 _BOUND, _ADVERTISED = "listeners", "advertised.listeners"
 _PROTOCOLS, _CONTROLLERS = "listener.security.protocol.map", "controller.listener.names"
 LISTENER_SETTINGS = (_BOUND, _ADVERTISED, _PROTOCOLS, _CONTROLLERS)
+_AUTHORIZER, _ALLOWS = "authorizer.class.name", "allow.everyone.if.no.acl.found"
+_OF_BITNAMI = ("KAFKA_CFG_ADVERTISED_LISTENERS", "KAFKA_CFG_ZOOKEEPER_CONNECT", "ALLOW_PLAINTEXT_LISTENER")
 _SECURITY = re.compile(r"\b(sasl|ssl|tls)\b|^client\.(users|passwords)$")
 
 
@@ -29,7 +31,8 @@ def find_variables(environment: Mapping[str, str]) -> dict[str, str]:
 
 def read_topic_defaults(environment: Mapping[str, str]) -> tuple[Loaded, list[str]]:
     """Settings with only these defaults, and the variables that were read. A bad value gets a warning."""
-    valid, names, warnings = {}, [], []
+    valid: dict[str, str] = {}
+    names, warnings = [], []
     for name in find_variables(environment).values():
         row = equivalent(name)
         # One node can have only one replica, so the replication factor is left out.
@@ -53,11 +56,20 @@ def _load_translated(given: Mapping[str, str]) -> Loaded:
     return loaded
 
 
+def find_open_authorizer(environment: Mapping[str, str]) -> list[str]:
+    """The variables that turn on Kafka's own authorizer, if it allows everything that has no ACL."""
+    names = [find_variables(environment).get(setting, "") for setting in (_AUTHORIZER, _ALLOWS)]
+    kind, allows = (environment.get(name, "").strip() for name in names)
+    is_kafkas = kind.rpartition(".")[2] in ("StandardAuthorizer", "AclAuthorizer", "SimpleAclAuthorizer")
+    return names if is_kafkas and allows.lower() == "true" else []
+
+
 def find_security(environment: Mapping[str, str]) -> list[str]:
-    """The variables that make Kafka encrypt, authenticate or authorise its clients."""
+    """The variables that make Kafka encrypt, authenticate or authorise its clients, and have no translation."""
     variables = find_variables(environment)
     mapped = {"PLAINTEXT": "PLAINTEXT", **_read_table(environment, _PROTOCOLS)}
-    found, is_plain = ["authorizer.class.name"], []
+    found: list[str] = [] if find_open_authorizer(environment) else [_AUTHORIZER]
+    is_plain = []
     for setting in (_BOUND, _ADVERTISED):
         for name in _read_client_addresses(environment, setting):
             protocol = mapped.get(name, name).upper()
@@ -70,12 +82,13 @@ def find_security(environment: Mapping[str, str]) -> list[str]:
 
 
 def read_listeners(environment: Mapping[str, str]) -> list[Listener]:
-    """The listeners for clients. Raises ``ConfigError`` with the reason why they cannot be translated."""
-    if find_security(environment):
-        raise ConfigError("they would lack Kafka's security")
+    """The listeners for clients, without their security. Raises ``ConfigError`` if they cannot be translated."""
     if any(len(_read_list(environment, f"controller.quorum.{key}")) > 1 for key in ("voters", "bootstrap.servers")):
         raise ConfigError("they are for a cluster, but this node runs alone. Use `logeion generate compose`")
     bound, advertised = (_read_client_addresses(environment, setting) for setting in (_BOUND, _ADVERTISED))
+    # Without listeners, Bitnami's image has Kafka's default. The other images listen at the advertised ports.
+    if not bound and set(advertised) <= {"PLAINTEXT"} and any(name in environment for name in _OF_BITNAMI):
+        bound = {"PLAINTEXT": "//:9092"}
     listeners = []
     for name, address in (bound or advertised).items():
         host, port = _split_address(name, address)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from .claim import META, NODES, TREE_LOCK
 
 # The Dockerfile's user.
 IMAGE_UID = 9092
+MOUNTS = Path("/proc/self/mounts")
 
 
 def choose_directory(named: str, volume: str) -> tuple[str, str]:
@@ -37,8 +39,8 @@ def choose_directory(named: str, volume: str) -> tuple[str, str]:
     return chosen, reason
 
 
-def choose_default_directory(environment: Mapping[str, str], volume: str) -> str:
-    """The directory that has a node's data. Otherwise a subfolder in Kafka's volume, or else the image's volume."""
+def choose_default_directory(environment: Mapping[str, str], volume: str, *, is_alone: bool) -> str:
+    """The directory that has a node's data. Otherwise Kafka's volume for a lone node, or else the image's volume."""
     if any(os.path.exists(os.path.join(volume, name)) for name in (META, NODES)):
         return volume
     named, mounts = read_log_dirs(environment), _find_kafka_mounts(environment, volume)
@@ -46,7 +48,7 @@ def choose_default_directory(environment: Mapping[str, str], volume: str) -> str
         if _holds_node(subfolder := os.path.join(directory, SUBFOLDER)):
             return subfolder
     for directory in named or KAFKA_DIRS:
-        if directory in mounts and not _find_obstacle(subfolder := os.path.join(directory, SUBFOLDER)):
+        if is_alone and directory in mounts and not _find_obstacle(subfolder := os.path.join(directory, SUBFOLDER)):
             return subfolder
     return volume
 
@@ -75,7 +77,8 @@ def _find_obstacle(directory: str) -> str:
     nearest = next(parent for parent in (path, *path.parents) if os.path.lexists(parent))
     if os.path.isdir(nearest) and all(os.access(nearest, mode) for mode in (os.R_OK, os.W_OK, os.X_OK)):
         return ""
-    return f"uid {os.geteuid()} cannot write {nearest}"
+    is_closed = os.path.isdir(nearest) and not os.access(nearest, os.X_OK)
+    return f"uid {os.geteuid()} cannot write {nearest}" + (" or see whether it holds data" if is_closed else "")
 
 
 def _holds_node(directory: str) -> bool:
@@ -108,10 +111,19 @@ def _find_kafka_mounts(environment: Mapping[str, str], volume: str) -> dict[str,
 
 def _find_mount(directory: str) -> str | None:
     """The mount point of the volume that holds this directory. None if the container itself holds it."""
-    path = Path(os.path.realpath(directory))
-    mount = next(str(parent) for parent in (path, *path.parents) if os.path.ismount(parent))
+    path, listed = Path(os.path.realpath(directory)), _read_mount_points()
+    mount = next(parent for parent in map(str, (path, *path.parents)) if parent in listed or os.path.ismount(parent))
     # An engine may give a container its own file systems at these paths.
     return None if mount in ("/", "/tmp", "/var/tmp", "/run", "/dev/shm") else mount
+
+
+def _read_mount_points() -> set[str]:
+    """``ismount`` misses a volume on the container's own file system, as with the storage driver vfs."""
+    try:
+        points = [line.split(b" ")[1] for line in MOUNTS.read_bytes().split(b"\n") if line]
+    except OSError:
+        return set()
+    return {os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), point)) for point in points}
 
 
 def _is_within(directory: str, parent: str) -> bool:

@@ -19,8 +19,14 @@ from logeion.wire.errors import ConfigError
 from ..lanes.bind import bind
 from ..settings import hints
 from ..settings.addresses import parse_address
-from ..settings.container import VOLUME
-from ..settings.kafka_variables import LISTENER_SETTINGS, find_variables, read_listeners, read_topic_defaults
+from ..settings.container import VOLUME, find_kafka_security, find_properties_files
+from ..settings.kafka_variables import (
+    LISTENER_SETTINGS,
+    find_open_authorizer,
+    find_variables,
+    read_listeners,
+    read_topic_defaults,
+)
 from ..settings.loading import Loaded, load
 from .claim import META, unusable
 from .image_directory import choose_default_directory, choose_directory, is_in_volume, list_unused_volumes
@@ -44,11 +50,13 @@ def load_with_image(
     image_command: bool = False,
     opens_listener: bool = True,
     nodes: int = 1,
+    tries_ports: bool = False,
 ) -> Loaded:
     """``load``, over the image's layers if this is the image. Raises ``ConfigError``.
 
     ``image_command``: the user has not replaced the image's command. A user's command gets the layers only if it has
     no data directory of its own. Any other starts without them, and an upgrade must not move its data or open its port.
+    ``tries_ports``: the node is about to start, so the ports of Kafka's listeners must be free.
     """
     volume = environment.get(VOLUME)
     if not volume:
@@ -66,7 +74,7 @@ def load_with_image(
         is_alone = opens_listener and nodes == 1 and not loaded.config.cluster.voters
         loaded = load(file, environment, flags, {**(_LISTENER if opens_listener else {}), **defaults})
         if origin == "default":
-            used = choose_default_directory(environment, volume) if is_alone else volume
+            used = choose_default_directory(environment, volume, is_alone=is_alone)
         elif origin.startswith("environment"):
             named, (used, reason) = used, choose_directory(used, volume)
             if reason:
@@ -74,7 +82,8 @@ def load_with_image(
                 loaded.origins[DATA_DIR] = "default"
         loaded = replace(loaded, config=replace(loaded.config, node=replace(loaded.config.node, data_dir=used)))
         if is_alone:
-            loaded = _apply_kafka_variables(loaded, environment)
+            loaded = _apply_kafka_variables(loaded, environment, tries_ports)
+    warnings += [f"{path} has no effect: give its settings as variables" for path in find_properties_files()]
     if (image_command or origin == "default") and not is_in_volume(used, volume):
         warnings.append(
             f"the data is in {os.path.abspath(used)}, which is deleted with the container: mount a volume there"
@@ -93,7 +102,7 @@ def mark_directory(directory: Path) -> None:
         raise unusable(directory, error) from error
 
 
-def _apply_kafka_variables(loaded: Loaded, environment: Mapping[str, str]) -> Loaded:
+def _apply_kafka_variables(loaded: Loaded, environment: Mapping[str, str], tries_ports: bool) -> Loaded:
     directory, ignored = Path(loaded.config.node.data_dir), hints.ignored_variables(environment)
     if os.path.exists(directory / META) and not os.path.exists(directory / MARK):
         if ignored:
@@ -105,10 +114,15 @@ def _apply_kafka_variables(loaded: Loaded, environment: Mapping[str, str]) -> Lo
     theirs, read = read_topic_defaults(environment)
     warnings = [text for text in loaded.warnings if text not in ignored] + theirs.warnings
     loaded = _apply_topic_defaults(loaded, theirs)
-    if names := [name for setting, name in find_variables(environment).items() if setting in LISTENER_SETTINGS]:
-        try:
-            loaded = _apply_listeners(loaded, environment)
-        except ConfigError as error:
+    # Kafka's variables must not loosen the ACLs that our own settings turn on.
+    if (of_acls := find_open_authorizer(environment)) and not _is_set(loaded, "acls.enabled"):
+        loaded = _fill_section(loaded, "acls", {"enabled": True, "allow_if_no_acl": True})
+        read += of_acls
+    names = [name for setting, name in find_variables(environment).items() if setting in LISTENER_SETTINGS]
+    try:
+        loaded = _apply_listeners(loaded, environment, tries_ports)
+    except ConfigError as error:
+        if names:
             warnings.append(f"Kafka's listeners ({', '.join(names)}) have no effect: {error}")
     if directory.parent in map(Path, read_log_dirs(environment)):
         read += LOG_DIR_VARIABLES
@@ -124,11 +138,13 @@ def _apply_topic_defaults(loaded: Loaded, theirs: Loaded) -> Loaded:
     return replace(loaded, config=replace(loaded.config, topics=merged))
 
 
-def _apply_listeners(loaded: Loaded, environment: Mapping[str, str]) -> Loaded:
+def _apply_listeners(loaded: Loaded, environment: Mapping[str, str], tries_ports: bool) -> Loaded:
     """Our own settings change the listener at their port. Raises ``ConfigError`` if Kafka's cannot be used."""
     own = loaded.config.listeners
     if own.secured or _is_set(loaded, "listeners.more"):
         raise ConfigError("listeners.protocol or listeners.more replaces them")
+    if find_kafka_security(environment):
+        raise ConfigError("they would lack Kafka's security")
     if not (listeners := read_listeners(environment)):
         return loaded
     if _is_set(loaded, "listeners.bind"):
@@ -147,7 +163,8 @@ def _apply_listeners(loaded: Loaded, environment: Mapping[str, str]) -> Loaded:
         if listener.port in taken:
             raise ConfigError(f"port {listener.port} is needed twice")
         taken.add(listener.port)
-        _check_addresses(listener.bind)
+        # The node needs its own port in any case, and the start reports if that is taken.
+        _check_addresses(listener.bind, listener.port if tries_ports and listener.port != own.port else 0)
     values = {key: getattr(first, key) for key in ("name", "bind", "port", "advertise")}
     loaded = _fill_section(loaded, "listeners", values | {"more": [each for each in listeners if each is not first]})
     check_listeners(loaded.config)
@@ -165,6 +182,6 @@ def _is_set(loaded: Loaded, setting: str) -> bool:
     return loaded.origins[setting] != "default"
 
 
-def _check_addresses(addresses: list[str]) -> None:
-    for sock in bind(addresses, 0, setting="address"):
+def _check_addresses(addresses: list[str], port: int = 0) -> None:
+    for sock in bind(addresses, port, setting="address"):
         sock.close()

@@ -90,6 +90,7 @@ def settings(options: Options, defaults: Mapping[str, object] | None = None, nod
             image_command=options.image_command,
             opens_listener=not options.guarded,
             nodes=nodes,
+            tries_ports=True,
         )
     except ConfigError as error:
         raise StartError(str(error), "correct this error; `logeion config show` then lists all settings") from error

@@ -5,18 +5,21 @@ from __future__ import annotations
 import json
 import os
 import re
+import socket
 from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
 
 from logeion.actors.gateway.port.passwords import Passwords
+from logeion.actors.lanes.bind import bind
 from logeion.actors.metadata.image import MetadataImage
+from logeion.actors.settings import container
 from logeion.actors.settings.addresses import advertised
 from logeion.actors.settings.config import Config
 from logeion.actors.settings.container import VOLUME
 from logeion.actors.storage import identity
-from logeion.actors.tree import command, image_directory, options
+from logeion.actors.tree import command, image_directory, image_settings, options
 from logeion.actors.tree.image_settings import mark_directory
 from logeion.actors.tree.secured import doubts
 from logeion.cli.node.up import up
@@ -32,6 +35,10 @@ OWN = json.loads(re.findall(r"^CMD (.*)", DOCKERFILE, re.MULTILINE)[0])[1:]
 def volume(tmp_path, monkeypatch):
     monkeypatch.setenv(re.findall(r"^ENV (\w+)=", DOCKERFILE, re.MULTILINE)[0], str(tmp_path / "volume"))
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr(image_directory, "MOUNTS", tmp_path / "mounts")
+    monkeypatch.setattr(container, "PROPERTIES_FILES", ["server.properties"])
+    # The examples' ports may be taken on this machine.
+    monkeypatch.setattr(image_settings, "bind", lambda addresses, port, setting: bind(addresses, 0, setting=setting))
     (tmp_path / "volume").mkdir()
     return tmp_path / "volume"
 
@@ -197,6 +204,7 @@ def list_listeners(loaded):
     [
         ({}, [OUTSIDE, INSIDE]),
         ({"KAFKA_LISTENERS": ""}, [INSIDE, "0.0.0.0 1234 localhost:1234"]),
+        ({"KAFKA_LISTENERS": "", "KAFKA_CFG_ADVERTISED_LISTENERS": "PLAINTEXT://box:5"}, ["0.0.0.0 9092 box:5"]),
         ({"KAFKA_CFG_LISTENERS": "PLAINTEXT://[::]:9094"}, ["0.0.0.0,:: 9094"]),
         (
             {"KAFKA_ADVERTISED_LISTENERS": "IN://:5", "HOSTNAME": "box"},
@@ -281,3 +289,63 @@ def test_kafkas_directory_is_used_if_it_is_a_writable_volume_or_has_our_data(sta
     (second / "logeion").mkdir()
     (second / "logeion" / identity.NAME).write_text(OURS)
     assert choose(str(first), str(second)) == f"{second}/logeion"
+
+
+def test_a_volume_on_the_containers_file_system_is_used_and_a_later_serve_keeps_it(
+    start, volume, tmp_path, monkeypatch
+):
+    used = tmp_path / "my logs/logeion"
+    monkeypatch.setenv("KAFKA_LOG_DIRS", str(used.parent))
+    image_directory.MOUNTS.write_text(f"/dev/a {tmp_path}/my\\040logs ext4 rw 0 0\n")
+    assert start(OWN, writable=True).config.node.data_dir == str(used)
+    monkeypatch.setattr(os, "access", lambda path, mode: path != ".")
+    assert options.settings(options.Options(guarded=True)).config.node.data_dir == str(volume)
+    used.mkdir(parents=True)
+    (used / identity.NAME).write_text(OURS)
+    assert options.settings(options.Options(guarded=True)).config.node.data_dir == str(used)
+
+
+def test_a_taken_port_of_kafkas_gets_a_warning_at_the_start_but_not_beside_the_running_node(start, monkeypatch):
+    monkeypatch.setattr(image_settings, "bind", bind)
+    with socket.create_server(("127.0.0.1", 0)) as taken:
+        port = taken.getsockname()[1]
+        monkeypatch.setenv("KAFKA_LISTENERS", f"IN://127.0.0.1:{port}")
+        loaded, shown = start(OWN), image_settings.load_with_image(None, os.environ, {}, {}, image_command=True)
+    assert list_listeners(loaded) == [DEFAULT] and f"cannot listen on 127.0.0.1:{port}" in loaded.warnings[0]
+    assert shown.config.listeners.port == port
+
+
+@pytest.mark.parametrize(
+    ("text", "is_secured"),
+    [
+        ("#authorizer.class.name=A\nlistener.security.protocol.map=IN:PLAINTEXT,SSL:SSL", False),
+        ("listeners=SSL://:9093", False),
+        ("authorizer.class.name = A\r\n", True),
+        ("listener.security.protocol.map=A:PLAINTEXT,\\\n  IN\\:SASL_SSL", True),
+    ],
+)
+def test_a_mounted_file_of_kafkas_gets_a_warning_and_its_security_counts(
+    start, tmp_path, monkeypatch, text, is_secured
+):
+    (tmp_path / "server.properties").write_text(text)
+    monkeypatch.setenv("KAFKA_LISTENERS", "IN://127.0.0.1:19092")
+    loaded = start(OWN)
+    assert "server.properties has no effect" in loaded.warnings[-1]
+    assert (list_listeners(loaded) == [DEFAULT]) == is_secured
+    assert any("security of server.properties" in warning for warning in doubts(loaded.config)) == is_secured
+
+
+def test_bitnamis_default_listener_does_not_advertise_the_loopback_address(start):
+    assert list_listeners(start(OWN, KAFKA_CFG_ZOOKEEPER_CONNECT="zookeeper:2181")) == ["0.0.0.0 9092"]
+
+
+def test_an_authorizer_that_allows_everyone_is_translated_but_does_not_loosen_ours(start):
+    given = SERVICE | {
+        "KAFKA_AUTHORIZER_CLASS_NAME": "kafka.security.authorizer.AclAuthorizer",
+        "KAFKA_ALLOW_EVERYONE_IF_NO_ACL_FOUND": "true",
+    }
+    loaded = start(OWN, **given)
+    assert list_listeners(loaded) == [OUTSIDE, INSIDE] and not loaded.warnings
+    assert loaded.config.acls.enabled and loaded.config.acls.allow_if_no_acl
+    assert not start(OWN, **given, LOGEION_ACLS__ENABLED="true").config.acls.allow_if_no_acl
+    assert list_listeners(start(OWN, **given | {"KAFKA_AUTHORIZER_CLASS_NAME": "my.Rules"})) == [DEFAULT]
