@@ -168,6 +168,7 @@ def test_the_team_runs_and_controls_a_program(node, shop, command, tmp_path):
         ("quota ls", "describe-configs --cluster"),
         ("cluster health", "describe --cluster"),
         ("cluster elect", "alter --cluster"),
+        ("backup create copy", "describe-configs --cluster"),
     ],
 )
 def test_a_command_names_the_acl_that_it_needs(command, user, line, needed):
