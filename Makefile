@@ -237,7 +237,7 @@ mac: compile ## on a Mac: try the broker, and write what happens into mac-report
 		$(PY) -m pytest tests/host tests/log/test_log.py tests/testing; } 2>&1 | tee mac-report.txt
 
 .PHONY: containers
-containers: install ## build the image, and run it under Podman and a kubelet (needs root): PARTS="image compose manifests kubernetes"
+containers: install ## build the image, and run it under Podman and a kubelet (needs root): PARTS="image swap compose manifests kubernetes"
 	$(PY) -m tests.deploy.containers $(PARTS)
 
 .PHONY: deploying
