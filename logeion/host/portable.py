@@ -495,6 +495,10 @@ def copy_range(source: int, target: int, size: int, at: int) -> int:
     return os.pwrite(target, data, at) if data else 0
 
 
+# A user without root may lack these folders in PATH.
+_SYSTEM_PATH = ("/usr/sbin", "/sbin")
+
+
 def boot_id() -> str:
     return _boot_id()
 
@@ -502,9 +506,10 @@ def boot_id() -> str:
 @functools.cache
 def _boot_id() -> str:
     """``sysctl`` knows it, under a name that depends on the system. An unknown id stands for a crash."""
+    environment = os.environ | {"PATH": os.pathsep.join([*os.get_exec_path(), *_SYSTEM_PATH])}
     for name in ("kern.bootsessionuuid", "kernel.random.boot_id"):
         with contextlib.suppress(OSError):
-            done = subprocess.run(["sysctl", "-n", name], capture_output=True, text=True)
+            done = subprocess.run(["sysctl", "-n", name], capture_output=True, text=True, env=environment)
             if done.returncode == 0 and done.stdout.strip():
                 return done.stdout.strip()
     return str(uuid.uuid4())

@@ -164,7 +164,16 @@ def test_a_mac_gets_no_process_title(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_without_sysctl_every_start_counts_as_a_new_boot(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr(portable, "_SYSTEM_PATH", ())
     assert portable._boot_id.__wrapped__() != portable._boot_id.__wrapped__()
+
+
+def test_the_boot_is_known_although_path_lacks_sysctl(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "sysctl").write_text("#!/bin/sh\necho this-boot\n")
+    (tmp_path / "sysctl").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path / "empty"))
+    monkeypatch.setattr(portable, "_SYSTEM_PATH", (str(tmp_path),))
+    assert portable._boot_id.__wrapped__() == "this-boot"
 
 
 def product_files_with(pattern: str) -> set[str]:
