@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -120,7 +121,7 @@ def test_actors_have_the_fields_that_were_promised(bootstrap: str) -> None:
 def test_a_reader_that_has_seen_enough_ends_it_quietly(bootstrap: str) -> None:
     logeion(bootstrap, "topic", "create", "long", "-p", "1")
     logeion(bootstrap, "produce", "long", given="x" * 100 + "\n" + "y" * 1_000_000)
-    command = f"{sys.executable} -m logeion consume long --follow --from start -b {bootstrap} | head -c 10"
+    command = f"{shlex.quote(sys.executable)} -m logeion consume long --follow --from start -b {bootstrap} | head -c 10"
     done = subprocess.run(
         ["bash", "-c", f"{command}; echo ${{PIPESTATUS[0]}}"], capture_output=True, text=True, timeout=40
     )

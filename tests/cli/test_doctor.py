@@ -1,6 +1,7 @@
 """``logeion doctor`` and its rules."""
 
 import json
+import shlex
 import subprocess
 import sys
 import zipfile
@@ -64,7 +65,7 @@ def test_an_unfinished_upgrade_is_named():
 def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path, monkeypatch):
     monkeypatch.setenv("LOGEION_LISTENERS__ADVERTISE", "127.0.0.1:1")
     with running_broker(tmp_path) as broker:
-        command = f"ulimit -n 500; {sys.executable} -m logeion doctor -o json -b {broker.bootstrap}"
+        command = f"ulimit -n 500; {shlex.quote(sys.executable)} -m logeion doctor -o json -b {broker.bootstrap}"
         done = subprocess.run(["sh", "-c", command], capture_output=True)
     advice = {load["check"]: load["advice"] for load in json.loads(done.stdout)}
     assert done.returncode == 10 and "LimitNOFILE" in advice["open files"] and "advertise" in advice["address"]

@@ -6,6 +6,7 @@ import fcntl
 import json
 import os
 import re
+import shlex
 import signal
 import subprocess
 import sys
@@ -256,7 +257,7 @@ def test_a_terminal_of_another_encoding_shows_escapes(bootstrap: str, command: s
 def test_closed_and_full_streams_are_told_in_a_line(bootstrap: str, command: str, codes: set[int], told: str) -> None:
     run(bootstrap, "produce", "orders", given=b"x\n")
     environment = os.environ | {"LOGEION_BOOTSTRAP": bootstrap}
-    line = f"{sys.executable} -m logeion {command}"
+    line = f"{shlex.quote(sys.executable)} -m logeion {command}"
     done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, timeout=40, env=environment)
     assert done.returncode in codes and told in done.stderr
     assert "Traceback" not in done.stderr and "Exception ignored" not in done.stderr
@@ -267,6 +268,6 @@ def test_closed_and_full_streams_are_told_in_a_line(bootstrap: str, command: str
 )
 def test_a_pipe_that_is_read_no_further_is_no_failure(bootstrap: str, command: str) -> None:
     run(bootstrap, "produce", "many", given=b"0123456789\n" * 20_000)
-    line = f"{sys.executable} -m logeion {command} -b {bootstrap} | true; echo ${{PIPESTATUS[0]}}"
+    line = f"{shlex.quote(sys.executable)} -m logeion {command} -b {bootstrap} | true; echo ${{PIPESTATUS[0]}}"
     done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, timeout=40)
     assert (done.stdout, done.stderr) == ("0\n", "")
