@@ -16,12 +16,16 @@ import psutil
 from logeion.actors.runtime import signals
 from logeion.launcher import Launcher
 from tests.harness.actors import Processes, lives
+from tests.harness.fork_server import ForkServer
 from tests.harness.polling import until
 
 # These deadlines only end a test that hangs. They say nothing about speed.
 READY_S = STOP_S = 60.0
 ANSWER_S = 20.0
 LOGEION = (sys.executable, "-m", "logeion")
+# These commands are only clients, so a fork can run them. tests/conftest.py sets the server.
+CLIENT_COMMANDS = {"cluster", "consume", "group", "job", "mirror", "program", "queue", "topic", "transaction"}
+fork_server: ForkServer | None = None
 
 
 class Command(Launcher):
@@ -137,5 +141,7 @@ def gone(before: dict[int, str], seconds: float = ANSWER_S) -> None:
 
 def run_logeion(*arguments: str, given: str = "", timeout: float = 60.0) -> subprocess.CompletedProcess[str]:
     """Runs a command to its end, as a shell does. ``given`` is its standard input."""
+    if CLIENT_COMMANDS.intersection(arguments[:1]) and not given and fork_server and fork_server.can_run():
+        return fork_server.run(arguments, timeout)
     stdin: dict[str, Any] = {"input": given} if given else {"stdin": subprocess.DEVNULL}
     return subprocess.run([*LOGEION, *arguments], capture_output=True, text=True, timeout=timeout, **stdin)
