@@ -53,6 +53,7 @@ def pytest_configure(config: pytest.Config) -> None:
     config.pluginmanager.import_plugin("tests.folder_times")
     config.pluginmanager.import_plugin("tests.tiers")
     config.pluginmanager.import_plugin("tests.extras")
+    config.pluginmanager.import_plugin("tests.collecting")
     config.stash[IMPORTED] = set()
     # Collecting the tests and simulating worlds make many objects and little garbage.
     gc.set_threshold(50_000)
@@ -91,6 +92,15 @@ def _four_cores() -> None:
         os.sched_setaffinity(0, random.sample(cores, 4))
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _fork_server() -> Iterator[None]:
+    from tests.harness import command
+
+    command.fork_server = command.ForkServer()
+    yield
+    command.fork_server.close()
+
+
 def own_session() -> None:
     """Ctrl-C then misses the processes that this worker starts. So a guard kills them when the worker ends."""
     from logeion.runner.keeper import GUARD
@@ -103,14 +113,14 @@ def own_session() -> None:
 
 @pytest.hookimpl(trylast=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Test hosts come first, so that the other tests run beside these longest ones.
+    """The folders with the longest tests come first, so that the other tests run beside them.
 
     The cluster of the session comes last: once started, its many processes run until the end.
     """
     items.sort(
         key=lambda item: (
             "logeion_cluster" in getattr(item, "fixturenames", ()),
-            item.path.parent.name not in ("hosts", "life"),
+            item.path.parent.name not in ("hosts", "life", "manual", "progress"),
         )
     )
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import ast
+import gc
 import re
 import subprocess
 import sys
+from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
 from importlib.util import resolve_name
@@ -70,6 +72,16 @@ def in_product(path: Path) -> bool:
 @cache
 def nodes(path: Path) -> tuple[ast.AST, ...]:
     return tuple(ast.walk(tree_of(path)))
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _cached_trees() -> Iterator[None]:
+    """The garbage collector would walk the millions of cached nodes again and again."""
+    gc.disable()
+    yield
+    nodes.cache_clear()
+    tree_of.cache_clear()
+    gc.enable()
 
 
 def test_nothing_is_left_for_later() -> None:
@@ -342,8 +354,8 @@ def test_only_one_module_uses_what_only_linux_has() -> None:
             continue
         for node in nodes(path):
             names: list[str] = []
-            if isinstance(node, ast.Attribute):
-                names = [ast.unparse(node)]
+            if isinstance(node, ast.Attribute) and isinstance(node.value, ast.Name):
+                names = [f"{node.value.id}.{node.attr}"]
             elif isinstance(node, ast.ImportFrom) and node.level == 0:
                 names = [f"{node.module}.{alias.name}" for alias in node.names]
             found = [name for name in names if name in absent]

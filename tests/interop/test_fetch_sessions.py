@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from tests.harness.peers import KAFKA_LIBS
+from tests.harness.peers import KAFKA_LIBS, QUICK_JVM
 from tests.harness.tools import require_file, require_tool
 from tests.harness.wire_client import WireClient
 
@@ -125,7 +125,7 @@ def test_java_s_consumer_reads_on_in_its_session(client: WireClient, topic: str,
     require_tool("java", "apt-get install openjdk-17-jdk-headless")
     require_file(KAFKA_LIBS, "make tools")
     level = "-Dorg.slf4j.simpleLogger.log.org.apache.kafka.clients.FetchSessionHandler=debug"
-    words = ["java", "-cp", f"{KAFKA_LIBS}/*", level, "org.apache.kafka.tools.consumer.ConsoleConsumer"]
+    words = ["java", *QUICK_JVM, "-cp", f"{KAFKA_LIBS}/*", level, "org.apache.kafka.tools.consumer.ConsoleConsumer"]
     words += ["--bootstrap-server", bootstrap, "--topic", topic, "--from-beginning", "--max-messages", "4"]
     for number in range(3):
         client.produce(topic, number)
