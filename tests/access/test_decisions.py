@@ -16,7 +16,6 @@ from tests.harness.tools import require_file, require_tool
 
 pytestmark = pytest.mark.second_tier
 
-SETS = 10_000
 # Few values, so that rules overlap.
 NAMES = ("a", "ab", "abc", "abd", "b", "ba", "A", "*", "a*")
 USERS = ("User:ada", "User:bob", "Group:ada")
@@ -59,10 +58,11 @@ def one_set(seed: int) -> list[tuple[str, int | None]]:
 
 
 @pytest.mark.timeout(300)
-def test_decisions_and_filters_equal_kafkas() -> None:
+@pytest.mark.parametrize("sets", [1_000, pytest.param(10_000, marks=pytest.mark.release)])
+def test_decisions_and_filters_equal_kafkas(sets: int) -> None:
     require_tool("javac", "install a JDK")
     require_file(KAFKA_LIBS, "make tools")
-    lines = [(seed, *line) for seed in range(SETS) for line in one_set(seed)]
+    lines = [(seed, *line) for seed in range(sets) for line in one_set(seed)]
     text = "\n".join(line for _, line, _ in lines)
     done = subprocess.run(java_program("Decisions"), input=text, capture_output=True, text=True, timeout=240)
     assert done.returncode == 0, done.stderr
@@ -71,6 +71,6 @@ def test_decisions_and_filters_equal_kafkas() -> None:
         question for question, kafkas in zip(questions, done.stdout.split(), strict=True) if question[2] != int(kafkas)
     ]
     outcomes = Counter((line.split()[0], bool(ours)) for _, line, ours in questions)
-    print(f"{SETS} sets, {len(questions)} questions, {len(different)} different answers: {dict(outcomes)}")
+    print(f"{sets} sets, {len(questions)} questions, {len(different)} different answers: {dict(outcomes)}")
     assert not different[:10]
-    assert len(outcomes) == 6 and min(outcomes.values()) > SETS / 2
+    assert len(outcomes) == 6 and min(outcomes.values()) > sets / 2

@@ -144,7 +144,14 @@ def test_ctrl_c_ends_a_follower_with_130_and_no_traceback(bootstrap: str) -> Non
     assert follower.stderr.read().strip() == b""
 
 
-@pytest.mark.parametrize("flags", [["--lines", "1000"], ["--lines", "20000"], ["--lines", "1000", "--kill", "node"]])
+@pytest.mark.parametrize(
+    "flags",
+    [
+        ["--lines", "1000"],
+        pytest.param(["--lines", "20000"], marks=pytest.mark.release),
+        ["--lines", "1000", "--kill", "node"],
+    ],
+)
 def test_the_demo_kills_while_records_are_on_their_way_and_loses_nothing(flags: list[str]) -> None:
     done = run_logeion("demo", *flags, timeout=200)
     assert done.returncode == 0, done.stderr

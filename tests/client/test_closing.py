@@ -108,6 +108,7 @@ def judge(bootstrap: str, topic: str, consumer: Any, seen: list[bytes], group: s
             assert not client.admin.group(group).members
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize(
     "settings", [None, CLASSIC, {"group_protocol": "consumer"}], ids=["alone", "classic", "kip848"]

@@ -142,6 +142,7 @@ each_face = pytest.mark.parametrize("face", [Blocking, Compat])
 # Closing
 
 
+@pytest.mark.sparse("release")
 @each_face
 @each_protocol
 @pytest.mark.parametrize("auto", [True, False])
@@ -153,6 +154,7 @@ def test_a_commit_in_on_revoked_leaves_out_the_record_that_has_failed(node, clie
     assert committed(client, name) == 3
 
 
+@pytest.mark.sparse("release")
 @each_face
 @each_protocol
 def test_a_close_during_a_rebalance_commits_the_finished_records(node, client, name, face, protocol, caplog):
@@ -229,6 +231,7 @@ async def serve(node, name, protocol, busy, shared):
                 await asyncio.Event().wait()
 
 
+@pytest.mark.sparse("release")
 @each_protocol
 @pytest.mark.parametrize("shared", [False, True])
 @pytest.mark.parametrize("by", ["anyio", "the end of asyncio.run", "repeated cancel"])
@@ -257,6 +260,7 @@ def test_a_cancelled_consumer_commits_and_leaves(node, client, name, protocol, s
 # Callbacks and lost partitions
 
 
+@pytest.mark.sparse("release")
 @each_face
 @each_protocol
 def test_heartbeats_go_on_during_callbacks(node, name, face, protocol, faults):
@@ -273,6 +277,7 @@ def test_heartbeats_go_on_during_callbacks(node, name, face, protocol, faults):
     assert returned == [True, True]
 
 
+@pytest.mark.sparse("release")
 @each_face
 @each_protocol
 def test_a_program_that_does_not_poll_is_told_why_it_lost_its_partitions(node, client, name, face, protocol, caplog):
@@ -395,6 +400,7 @@ def test_kafka_pythons_pause_and_resume_of_no_partitions_do_nothing(node, name, 
     assert caplog.text.count("resume(*consumer.paused())") == 1
 
 
+@pytest.mark.sparse("release")
 @each_face
 @each_protocol
 def test_a_pause_before_the_assignment_outlasts_a_rebalance(node, name, face, protocol):
@@ -412,6 +418,7 @@ def test_a_pause_before_the_assignment_outlasts_a_rebalance(node, name, face, pr
             assert [record.offset for record in first.take(COUNT)] == list(range(COUNT))
 
 
+@pytest.mark.sparse("release")
 @each_face
 @each_protocol
 def test_a_seek_before_the_assignment_takes_effect(node, client, name, face, protocol, faults):
@@ -428,6 +435,7 @@ def test_a_seek_before_the_assignment_takes_effect(node, client, name, face, pro
 # Timeouts
 
 
+@pytest.mark.sparse("release")
 @each_face
 @pytest.mark.parametrize("grouped", [False, True])
 def test_poll_returns_in_time_for_a_missing_topic_and_in_an_outage(node, client, face, grouped, faults, caplog):

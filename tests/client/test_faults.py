@@ -127,6 +127,7 @@ def test_a_broker_that_comes_back_at_another_port_is_found_again(tmp_path: Path)
 FAULTS = ["kill node", "pause node", "kill leader", "pause leader", "restart node"]
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("reader", READERS)
 @pytest.mark.parametrize("fault", FAULTS)
@@ -153,6 +154,7 @@ def test_a_leader_that_is_lost_costs_a_pause_and_nothing_else(
         running.check(logeion_cluster.records)
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("how", ["kill", "pause"])
 @pytest.mark.parametrize("reader", READERS)

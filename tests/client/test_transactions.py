@@ -227,6 +227,7 @@ def test_an_expelled_member_may_join_again_inside_its_next_transaction(
         assert consumer.committed() == {(source, 0): 1}
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.second_tier
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 @pytest.mark.parametrize("noticed", ["never", "before the transaction", "in the transaction"])

@@ -68,6 +68,7 @@ def test_one_node_keeps_every_record_whatever_is_killed(tmp_path: Path) -> None:
         kafka.close()
 
 
+@pytest.mark.release
 def test_three_nodes_keep_every_record_whatever_is_killed(tmp_path: Path) -> None:
     with running_cluster(tmp_path / "cluster", environment=AS_ON_A_MAC) as cluster:
         faults = {"leader_kill": 2, "controller_kill": 1, "node_kill": 1}

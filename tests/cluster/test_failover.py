@@ -57,9 +57,7 @@ def test_what_was_acknowledged_survives_faults(cluster: Cluster, tmp_path: Path,
     assert outcome.counts == RUNS[of]
 
 
-@pytest.mark.parametrize(
-    "client", marked(pytest.mark.second_tier, in_flight.CLIENTS, but=set(in_flight.CLIENTS) - {"java", "kafka-python"})
-)
+@pytest.mark.parametrize("client", marked(pytest.mark.release, in_flight.CLIENTS, but={"librdkafka"}))
 def test_five_requests_in_flight_keep_their_order_when_the_leader_dies(cluster: Cluster, client: str) -> None:
     if client == "java" and not KAFKA_LIBS.is_dir():
         pytest.skip("Apache Kafka's jars are not there, try: make tools")

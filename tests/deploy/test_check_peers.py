@@ -83,6 +83,7 @@ def test_a_release_that_lacks_a_finalised_level_is_refused(check: Check, monkeyp
     assert "the cluster has finalised 2" in check(2, 3)
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.parametrize("copied", [False, True])
 @pytest.mark.parametrize("node", [1, 2])
 def test_the_id_of_a_running_node_is_refused(

@@ -195,7 +195,9 @@ def test_the_first_record_reaches_a_new_group_at_defaults(
 COOPERATIVE = ("kafka-python", "confluent", "java")
 
 
-@pytest.mark.parametrize("kind", (*COOPERATIVE, "confluent 848"))
+@pytest.mark.parametrize(
+    "kind", marked(pytest.mark.release, (*COOPERATIVE, "confluent 848"), but=["confluent", "confluent 848"])
+)
 def test_a_member_keeps_what_it_need_not_give_up(kind: str, start: Start, make_topic: MakeTopic) -> None:
     topic = make_topic(partitions=PARTITIONS)
     options = {"group": f"cooperative-{topic}", "topics": [topic]}
@@ -213,7 +215,12 @@ def test_a_member_keeps_what_it_need_not_give_up(kind: str, start: Start, make_t
     until_owned([first], everything(topic))
 
 
-@pytest.mark.parametrize("kind", ("kafka-python", "confluent", "java", "confluent 848"))
+@pytest.mark.parametrize(
+    "kind",
+    marked(
+        pytest.mark.release, ("kafka-python", "confluent", "java", "confluent 848"), but=["confluent", "confluent 848"]
+    ),
+)
 def test_a_static_member_that_comes_back_in_time_moves_nobody(kind: str, start: Start, make_topic: MakeTopic) -> None:
     topic = make_topic(partitions=PARTITIONS)
     options = {"group": f"static-{topic}", "topics": [topic], "session_ms": int(PATIENCE_S * 1000)}
@@ -231,7 +238,14 @@ def test_a_static_member_that_comes_back_in_time_moves_nobody(kind: str, start: 
     assert len(stays.of("assigning")) == assigned, "the others did not notice"
 
 
-@pytest.mark.parametrize("kind", ("kafka-python", "aiokafka", "confluent", "confluent 848", "java", "java 848"))
+@pytest.mark.parametrize(
+    "kind",
+    marked(
+        pytest.mark.release,
+        ("kafka-python", "aiokafka", "confluent", "confluent 848", "java", "java 848"),
+        but=["kafka-python", "confluent 848"],
+    ),
+)
 def test_a_pattern_takes_in_a_topic_that_comes_later(
     kind: str, start: Start, make_topic: MakeTopic, client_named: Callable[[str], Any]
 ) -> None:
@@ -288,7 +302,7 @@ def test_a_quoted_pattern_that_matches_no_topic_yet_waits_for_the_first(
     marked(
         pytest.mark.release,
         ["kafka-python", "aiokafka", "confluent", "kafkajs", "java", "java cooperative"],
-        but=["confluent", "java"],
+        but=["java"],
     ),
 )
 def test_a_live_group_moves_to_the_other_protocol_and_back(

@@ -45,6 +45,7 @@ def write(client: logeion.Client, topic: str, partition: int, values: list[bytes
             producer.send(topic, value, partition=partition)
 
 
+@pytest.mark.sparse("release")
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 @pytest.mark.parametrize("reset", ["earliest", "latest"])
 def test_a_topic_that_is_deleted_and_made_again_is_read_on_without_a_gap(

@@ -126,6 +126,7 @@ def test_a_group_of_confluent_kafka_reads_each_record_once(kafka: str, tmp_path:
         assert sorted(taken) == sorted(move.lines)
 
 
+@pytest.mark.release
 def test_kafka_streams_counts_each_record_once(kafka: str, tmp_path: Path) -> None:
     require_file(peers.STREAMS_LIBS, "make tools")
     log, state = tmp_path / "streams.log", tmp_path / "state"

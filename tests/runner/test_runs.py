@@ -20,7 +20,7 @@ from tests.harness.command import READY_S, gone, run_logeion, title_of
 from tests.harness.jobs import JobRunner, python, running_job
 from tests.harness.polling import until
 from tests.harness.ports import free_ports
-from tests.harness.tools import AS_ON_A_MAC, require_root
+from tests.harness.tools import AS_ON_A_MAC, marked, require_root
 
 # Each first start dies in its own way. The second one finishes.
 MORTAL = """
@@ -273,7 +273,12 @@ def test_the_process_group_ends_with_its_instance_on_a_mac(broker: Broker, tmp_p
 
 
 @pytest.mark.second_tier
-@pytest.mark.parametrize("victims", ["command", "all", "command on a Mac", "all on a Mac"])
+@pytest.mark.parametrize(
+    "victims",
+    marked(
+        pytest.mark.release, ["command", "all", "command on a Mac", "all on a Mac"], but=["all", "command on a Mac"]
+    ),
+)
 def test_the_process_group_ends_with_a_killed_runner(victims: str, broker: Broker, tmp_path: Path) -> None:
     # A daemon ends too, if a Keeper is left that has adopted it.
     script = DAEMON if victims == "command" else ORPHAN
