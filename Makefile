@@ -10,6 +10,8 @@ BIN := $(VENV)/bin
 PY := $(BIN)/python
 # DURATIONS=10 prints the ten slowest tests, and the seconds of each folder.
 PYTEST = $(PY) -m pytest -n 4 --dist worksteal -ra $(addprefix --durations=,$(DURATIONS))
+# `make install CONSTRAINTS=` gives a new .venv the newest versions.
+CONSTRAINTS ?= constraints.txt
 TESTS ?= tests
 SEED ?= 0
 SEEDS ?= 10000
@@ -33,24 +35,23 @@ endif
 # .venv grows in three steps, and each has a stamp: what a node needs, what `make test` needs, and everything.
 # A stamp is newer than what names the dependencies, so a second run does nothing.
 # A tree without symbolic links gets them back, because the compiler and the checks follow them.
-# The arguments: what to say, the extra, and the stamps that then hold.
+# The arguments: what to say, the extra, the stamps that then hold, and options of pip.
 define install
 @test -n "$(PYTHON)" || { echo "no Python >= 3.11 with venv found; try: make PYTHON=/path/to/python3.11" >&2; exit 1; }
 @echo "installing $(1) into $(VENV)"
 @for name in actors client; do test -d logeion/$$name || ln -sf ../$$name logeion/$$name; done
 @test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
-@$(PY) -m pip install -qq --disable-pip-version-check --upgrade pip 'setuptools>=77'
-@LOGEION_BUILD=plain $(PY) -m pip install -qq --disable-pip-version-check --no-build-isolation --editable '.$(2)'
+@bash .ci/install $(PY) '$(CONSTRAINTS)' --editable '.$(2)' $(4)
 @cd $(VENV) && rm -f $(3) && touch $(3)
 endef
 
-$(VENV)/.for-nodes: setup.cfg pyproject.toml
+$(VENV)/.for-nodes: setup.cfg pyproject.toml $(CONSTRAINTS)
 	$(call install,Logeion and its dependencies,,.for-nodes)
 
-$(VENV)/.for-tests: setup.cfg pyproject.toml
-	$(call install,Logeion and the libraries of the first tier of tests,[test],.for-nodes .for-tests)
+$(VENV)/.for-tests: setup.cfg pyproject.toml $(CONSTRAINTS)
+	$(call install,Logeion and the libraries of the first tier of tests,[test],.for-nodes .for-tests,--no-compile)
 
-$(VENV)/.installed: setup.cfg pyproject.toml
+$(VENV)/.installed: setup.cfg pyproject.toml $(CONSTRAINTS)
 	$(call install,Logeion and all libraries for development,[dev],.for-nodes .for-tests .installed)
 
 ##@ Every day

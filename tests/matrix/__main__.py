@@ -94,9 +94,9 @@ def passes(part: str, python: Path, folder: Path, instead: str | None) -> bool:
 
 
 def readme_works(part: str, folder: Path, instead: str | None) -> bool:
-    """`make demo` and `make test` in a new clone of HEAD."""
-    settings = without_compilers(folder) if part == "readme-plain" else []
-    with tempfile.TemporaryDirectory(prefix="logeion-clone-") as clone:
+    """`make demo` and `make test` in a new clone of HEAD. The part ``readme`` takes the newest dependencies."""
+    settings = without_compilers(folder) if part == "readme-plain" else ["CONSTRAINTS="]
+    with tempfile.TemporaryDirectory(prefix="logeion clone ") as clone:
         call("git", "clone", "--quiet", ROOT, clone)
         began = time.monotonic()
         print(said := call("env", *settings, "make", "demo", cwd=Path(clone)))

@@ -86,10 +86,10 @@ def install(python: Path, sdist: Path, *, compiler: bool) -> None:
 
 
 def without_compilers(place: Path) -> list[str]:
-    """Settings for `env`: PATH is a folder with links to all programs but C compilers."""
+    """Settings for `env`: PATH is a folder with links to all programs but C compilers and those of sbin."""
     folder = place / "no-compilers"
     folder.mkdir(exist_ok=True)
-    for directory in os.get_exec_path():
+    for directory in (name for name in os.get_exec_path() if Path(name).name != "sbin"):
         for program in Path(directory).absolute().glob("*"):
             if not COMPILER.search(program.name) and not (folder / program.name).is_symlink():
                 (folder / program.name).symlink_to(program)
