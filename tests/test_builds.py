@@ -298,6 +298,7 @@ def test_developers_have_the_mypyc_that_builds():
     assert f"    mypy=={tools.MYPY}\n" in (ROOT / "setup.cfg").read_text()
 
 
+@pytest.mark.second_tier
 def test_the_log_and_the_doctor_name_the_build_that_runs(tmp_path):
     build = builds.available()
     with running_broker(tmp_path) as broker:

@@ -13,6 +13,8 @@ from tests.harness.broker import Broker
 from tests.harness.copies import copy, marked_topic
 from tests.harness.wire_client import ask
 
+pytestmark = pytest.mark.second_tier
+
 
 def test_all_rights_on_a_topic_are_not_enough(guarded: Broker) -> None:
     def replace_all(key: str, value: str | None) -> int:

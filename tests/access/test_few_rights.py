@@ -20,6 +20,8 @@ from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.wire_client import WireClient
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture
 def client(guarded: Broker) -> Iterator[logeion.Client]:
@@ -28,7 +30,6 @@ def client(guarded: Broker) -> Iterator[logeion.Client]:
         client.admin.delete_acls(client.admin.acls())
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("name", "hiding"),
     [
@@ -52,7 +53,6 @@ def test_a_hidden_transaction_is_not_taken_for_a_hanging_one(guarded, client, ca
     assert committed(guarded.bootstrap, name) == [b"live"]
 
 
-@pytest.mark.second_tier
 def test_a_hidden_state_topic_does_not_mean_that_nothing_hangs(client):
     client.admin.create_acls([Acl("shop", "describe", "topic", "__transaction_state")])
     with pytest.raises(errors.TopicAuthorizationFailedError):

@@ -37,5 +37,6 @@ def test_each_client_is_denied_and_shown_the_same_as_by_kafka(guarded: Broker) -
     assert table(guarded.bootstrap) == KAFKA["table"]
 
 
+@pytest.mark.second_tier
 def test_acls_users_and_quotas_are_changed_and_refused_as_by_kafka(guarded: Broker) -> None:
     assert administration(guarded.bootstrap) == KAFKA["administration"]

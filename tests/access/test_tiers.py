@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+import pytest
+
 import logeion
 from logeion.wire import apis
 from logeion.wire.errors import ClusterAuthorizationFailedError
 from tests.harness.broker import Broker
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
+
+pytestmark = pytest.mark.second_tier
 
 
 def test_describing_the_tiers_needs_describe_on_the_cluster(guarded: Broker) -> None:

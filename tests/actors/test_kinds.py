@@ -28,6 +28,7 @@ KINDS["clock"] = {kind}
 """
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("placement", "actor", "title"),
     [("EACH_NODE, VITAL", "clock/1", "] clock"), ("BESIDE_LEADER, BY_NODE, 'orders'", "clock/orders-0", "] worker")],

@@ -157,6 +157,7 @@ def test_a_snapshot_leads_back_if_it_is_older_or_of_another_cluster() -> None:
     assert image.goes_back(2, 9, [md.ClusterCreated(cluster_id="theirs")]) and image.goes_back(2, 9, [])
 
 
+@pytest.mark.second_tier
 @given(histories())
 @settings(deadline=None)
 def test_what_is_counted_is_what_is_there(history: list[md.MetadataRecord]) -> None:

@@ -108,6 +108,7 @@ def test_two_authorities_may_have_the_same_name(company: Company) -> None:
     assert not pem.vouch_for_any(*(pem.certificates_in(Signed("ca").pem) for _ in range(2)))
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("name", "by", "how", "cause"),
     [
@@ -175,6 +176,7 @@ SPELLINGS = [
 ]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("spellings", SPELLINGS)
 def test_a_generated_certificate_fits_every_spelling_of_its_host(company: Company, spellings: list[str]) -> None:
     for written in spellings:

@@ -32,6 +32,7 @@ async def secured_pair(port_context: ssl.SSLContext, peer_context: ssl.SSLContex
     return [server.sock, client.sock]
 
 
+@pytest.mark.second_tier
 @pytest.mark.asyncio
 @pytest.mark.parametrize("seed", range(12))
 async def test_bytes_and_file_ranges_arrive_as_they_were_written(files: Secrets, tmp_path: Path, seed: int) -> None:

@@ -90,6 +90,7 @@ def test_a_key_for_another_purpose_is_left_out(change: dict[str, str]) -> None:
         parse_keys(json.dumps({"keys": [SIGNER.jwk | change]}).encode(), "the keys")
 
 
+@pytest.mark.second_tier
 @given(fields("alg kid crit b64 typ"), fields("sub exp nbf iat aud iss jti"), fields("kty crv x alg use key_ops kid"))
 def test_json_of_any_shape_raises_only_our_errors(
     header: dict[str, Any], claims: dict[str, Any], jwk: dict[str, Any]

@@ -264,6 +264,7 @@ def test_a_history_as_it_should_be_has_no_anomaly(model: Model) -> None:
     assert not judgement.findings.found and judgement.valid
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("name", [*BEFORE, *AFTERWARDS, "split-replica"])
 def test_one_injected_anomaly_is_named(name: str) -> None:
     anomaly = name.split(" (")[0]

@@ -37,6 +37,8 @@ from tests.cli.test_schema import shell as shell
 from tests.harness.broker import running_broker
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 TP = TopicPartition("t", 0)
 COMMAND = [sys.executable, "-m", "logeion"]
 ONCE = "produce NAME a.csv --input csv --key-column id --transaction"
@@ -220,7 +222,6 @@ def test_an_earlier_versions_receipt_for_several_files_counts_for_each(shell: Sh
     committed(shell, 1)
 
 
-@pytest.mark.second_tier
 def test_a_file_that_another_command_publishes_meanwhile_is_not_doubled(shell: Shell, monkeypatch) -> None:
     one_row_files("a", "b")
     send = TransactionSender.send_offsets
@@ -313,7 +314,6 @@ def test_a_refused_record_or_a_changed_file_aborts_the_transaction(shell: Shell,
     committed(shell, 3)
 
 
-@pytest.mark.second_tier
 def test_a_transaction_that_takes_too_long_publishes_nothing_and_names_the_option(shell: Shell, monkeypatch) -> None:
     write_rows(5)
     commit = TransactionSender.commit
@@ -350,7 +350,6 @@ main(sys.argv[3:])
 """
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("when", ["send_offsets before", "commit before", "commit after"])
 def test_a_second_try_after_a_kill_doubles_nothing_also_from_a_pipe(shell: Shell, when: str) -> None:
     shell.ok("topic create NAME -p 3")
@@ -364,7 +363,6 @@ def test_a_second_try_after_a_kill_doubles_nothing_also_from_a_pipe(shell: Shell
     committed(shell, 500)
 
 
-@pytest.mark.second_tier
 def test_a_pipe_publishes_the_rows_before_a_bad_one_and_says_so(shell: Shell) -> None:
     line = ["produce", shell.name, "--input", "csv", "--key-column", "id"]
     done = subprocess.run([*COMMAND, *line], input="id,a\n0,x\n1,y\n,z\n", text=True, capture_output=True)
@@ -372,7 +370,6 @@ def test_a_pipe_publishes_the_rows_before_a_bad_one_and_says_so(shell: Shell) ->
     assert keys(shell) == [0, 1]
 
 
-@pytest.mark.second_tier
 def test_a_terminal_shows_the_progress_of_both_passes(shell: Shell) -> None:
     write_rows(3)
     at_once = (
@@ -387,7 +384,6 @@ def test_a_terminal_shows_the_progress_of_both_passes(shell: Shell) -> None:
     assert "rows checked" in session.shown and "records published" in session.shown
 
 
-@pytest.mark.second_tier
 def test_the_examples_of_the_manual_print_what_it_says(shell: Shell) -> None:
     page = (Path(__file__).parents[2] / "docs/use/csv.md").read_text(encoding="utf-8")
     Path("orders.csv").write_text(page.split("```text\n")[1].split("```")[0])
@@ -399,7 +395,6 @@ def test_the_examples_of_the_manual_print_what_it_says(shell: Shell) -> None:
         check_examples(examples(page), Path.cwd(), {"LOGEION_BOOTSTRAP": broker.bootstrap})
 
 
-@pytest.mark.second_tier
 def test_the_header_has_the_fields_of_a_whole_fetch(shell: Shell) -> None:
     def publish(count: int, size: int) -> None:
         values = [{"text": "x" * size}] * (count - 1) + [{"late": 1}]

@@ -71,6 +71,7 @@ def test_a_low_limit_and_an_address_that_clients_cannot_reach_are_found(tmp_path
     assert done.returncode == 10 and "LimitNOFILE" in advice["open files"] and "advertise" in advice["address"]
 
 
+@pytest.mark.second_tier
 def test_a_new_cluster_gets_no_warning(tmp_path, capsys):
     with running_broker(tmp_path) as broker:
         assert f"`logeion top --once -b {broker.bootstrap}`" in run("doctor", "-b", broker.bootstrap, capsys=capsys)[2]

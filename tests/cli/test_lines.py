@@ -39,6 +39,7 @@ def lines_of(data: bytes, cuts: Sequence[int] = ()) -> list[bytes]:
 CUTS = st.lists(st.integers(0, 200), max_size=6)
 
 
+@pytest.mark.second_tier
 @seed(1)
 @settings(max_examples=300, deadline=None, database=None)
 @given(

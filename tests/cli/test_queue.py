@@ -19,6 +19,8 @@ from tests.client.queues import PATIENCE_S, jobs, keep_dead_letters, lags, next_
 from tests.harness.broker import running_broker
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 ON_LOGEION = "KAFKA_BOOTSTRAP" not in os.environ
 
 
@@ -41,7 +43,6 @@ def reject(client: Client, topic: str, group: str, count: int) -> None:
     wait_until_finished(client, group)
 
 
-@pytest.mark.second_tier
 def test_a_queue_is_listed_described_reset_and_deleted(bootstrap: str, client: Client) -> None:
     name = jobs(client, [b"a", b"b", b"c"])
     with client.queue(name, group=name) as queue:
@@ -86,7 +87,6 @@ def test_a_new_queue_is_configured_and_placed(bootstrap: str, client: Client) ->
     assert "keeps no dead letters" in logeion(bootstrap, "queue", "redrive", name).stderr
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("copies", [True, False])
 def test_dead_letters_go_back_whole_and_once(bootstrap: str, client: Client, copies: bool) -> None:
     name, stranger = jobs(client, [b"a", b"b", b"c"]), jobs(client, [b"not ours"])
@@ -129,7 +129,6 @@ def test_a_second_redrive_at_the_same_time_is_refused_and_each_job_is_sent_once(
     assert [record.value for record in records(client, retries, 3)] == [b"a", b"b", b"c"]
 
 
-@pytest.mark.second_tier
 def test_a_redrive_works_where_the_broker_wants_longer_sessions(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -142,7 +141,6 @@ def test_a_redrive_works_where_the_broker_wants_longer_sessions(
         assert [client.admin.redrive_queue(name).sent for _ in range(2)] == [{name: 1}, {}]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("beats", [True, False])
 def test_a_slow_redrive_keeps_its_group_and_a_frozen_one_stops(
     bootstrap: str, client: Client, monkeypatch: pytest.MonkeyPatch, beats: bool
@@ -169,7 +167,6 @@ def test_a_slow_redrive_keeps_its_group_and_a_frozen_one_stops(
     assert len(client.admin.group_offsets(group)) == beats
 
 
-@pytest.mark.second_tier
 def test_redrive_warns_of_other_groups_and_of_letters_without_a_job(bootstrap: str, client: Client) -> None:
     name, retries = jobs(client, [b"gone", b"kept"]), jobs(client, [])
     letters = keep_dead_letters(client, name, copies=False)
@@ -186,7 +183,6 @@ def test_redrive_warns_of_other_groups_and_of_letters_without_a_job(bootstrap: s
     assert records(client, retries, 1)[0].value == b"kept"
 
 
-@pytest.mark.second_tier
 def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, client: Client) -> None:
     name, small = jobs(client, [b"a", b"b", b"x" * 1000, b"c"]), jobs(client, [], configs={"max.message.bytes": "500"})
     letters = keep_dead_letters(client, name, copies=True)
@@ -200,7 +196,6 @@ def test_redrive_names_a_refused_letter_and_the_way_past_it(bootstrap: str, clie
     assert [record.value for record in records(client, small, 3)] == [b"a", b"b", b"c"]
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("copies", [True, False])
 def test_a_letter_has_the_last_reason_and_apache_kafka_drops_it(bootstrap: str, client: Client, copies: bool) -> None:
     name = jobs(client, [b"0", b"1", b"2", b"no number"], {"share.delivery.count.limit": "2"})
@@ -230,7 +225,6 @@ def test_a_letter_has_the_last_reason_and_apache_kafka_drops_it(bootstrap: str, 
         assert texts == [""] * 5
 
 
-@pytest.mark.second_tier
 def test_the_newest_letters_are_found_behind_those_of_another_queue(client: Client) -> None:
     name, stranger = jobs(client, [b"a", b"b", b"c"]), jobs(client, [b"not ours"] * 9)
     letters = keep_dead_letters(client, name, copies=True)
@@ -244,7 +238,6 @@ def test_the_newest_letters_are_found_behind_those_of_another_queue(client: Clie
     assert [(row.topic, row.letter_offset, row.redriven) for row in found] == [(name, 2, False), (name, 1, True)]
 
 
-@pytest.mark.second_tier
 def test_a_redrive_that_a_deletion_overtakes_sends_what_it_has_read_and_the_next_sends_the_rest(
     client: Client, monkeypatch: pytest.MonkeyPatch
 ) -> None:

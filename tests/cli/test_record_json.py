@@ -27,6 +27,7 @@ RECORDS = st.builds(
 )
 
 
+@pytest.mark.second_tier
 @seed(1)
 @settings(max_examples=300, deadline=None, database=None)
 @given(RECORDS)

@@ -23,6 +23,8 @@ from tests.client.queues import LOCK, PATIENCE_S, jobs, next_job, records, wait_
 from tests.harness.jobs import python, running_job
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 QUICK = {RETRY_DELAY: "1"}
 
 
@@ -183,7 +185,6 @@ def test_run_accepts_no_job_whose_handler_has_not_run(client: logeion.Client, bo
         asyncio.run(main())
 
 
-@pytest.mark.second_tier
 def test_a_job_that_keeps_the_gil_gets_an_error_that_names_the_setting(client, caplog):
     name = jobs(client, [b"slow"], {LOCK: "1000"})
     with client.queue(name, group=name, safe=False) as queue:
@@ -199,7 +200,6 @@ def test_a_job_that_keeps_the_gil_gets_an_error_that_names_the_setting(client, c
     assert errors and all("GIL" in error and f"logeion queue config {name} --set {LOCK}=" in error for error in errors)
 
 
-@pytest.mark.second_tier
 def test_bad_jobs_do_not_end_a_supervised_worker(client: logeion.Client, bootstrap: str, tmp_path: Path) -> None:
     bad = [b"{}", b"junk", b'{"from": 1}']
     name = jobs(client, bad + [b'{"to": "ada"}'] * 10, QUICK)

@@ -359,6 +359,7 @@ def test_none_is_a_tombstone_and_no_part_of_the_schema() -> None:
     assert topic.encode(None, "k") == (None, b"k") and topic.decode_value(None) is None
 
 
+@pytest.mark.second_tier
 @pytest.mark.filterwarnings("ignore:an Avro key or value that is a single Decimal")
 @pytest.mark.parametrize(("precision", "scale"), [(38, 9), (4, 2), (200, 0)])
 def test_the_client_and_the_commands_read_each_others_single_decimals(precision, scale):

@@ -181,6 +181,7 @@ def test_records_before_an_offset_are_deleted(bootstrap: str) -> None:
     run(bootstrap, work)
 
 
+@pytest.mark.second_tier
 def test_killed_partitions_cost_a_pause_and_nothing_else(bootstrap: str, broker: Broker | None) -> None:
     if broker is None:
         pytest.skip("kills processes of Logeion; KAFKA_BOOTSTRAP names another broker")

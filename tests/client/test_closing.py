@@ -23,6 +23,8 @@ from logeion.compat.kafka import ConsumerRebalanceListener, KafkaConsumer, Topic
 from logeion.compat.kafka.errors import IllegalStateError
 from tests.harness.interrupts import raises_keyboard_interrupt
 
+pytestmark = pytest.mark.second_tier
+
 COUNT = 10
 CLASSIC = {"heartbeat_interval_ms": 100, "session_timeout_ms": 6000}
 Reader = Callable[[Any, list[bytes]], None]
@@ -109,7 +111,6 @@ def judge(bootstrap: str, topic: str, consumer: Any, seen: list[bytes], group: s
 
 
 @pytest.mark.sparse("release")
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "settings", [None, CLASSIC, {"group_protocol": "consumer"}], ids=["alone", "classic", "kip848"]
 )
@@ -141,7 +142,6 @@ def test_a_close_from_elsewhere_ends_a_loop_that_waits(
         consumer.close()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("face", ["iteration", "batches", "compat iteration"])
 def test_ctrl_c_during_a_wait_leaves_the_group_with_what_was_read(bootstrap: str, topic: str, face: str) -> None:
     make, read = FACES[face]
@@ -276,7 +276,6 @@ with logeion.connect(sys.argv[1]) as client:
 """
 
 
-@pytest.mark.second_tier
 def test_threads_that_still_read_do_not_hold_up_the_end_of_the_program(bootstrap: str, topic: str) -> None:
     done = subprocess.run([sys.executable, "-c", READERS, bootstrap, topic], capture_output=True, text=True, timeout=40)
     assert done.returncode == 0, done.stderr

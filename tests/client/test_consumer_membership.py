@@ -115,6 +115,7 @@ def test_leaving() -> None:
     assert leave is not None and (leave.member_epoch, leave.instance_id) == (-2, "i")
 
 
+@pytest.mark.second_tier
 def test_two_members_never_hold_a_partition_together() -> None:
     """A coordinator that gives a partition only once nobody reports it, against random targets and lost answers."""
     for seed in range(200):

@@ -18,6 +18,8 @@ from logeion.errors import LogeionError
 from logeion.testing import Broker, Faults, TopicFactory
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.mark.parametrize("kind", [SystemExit, KeyboardInterrupt, ValueError])
 def test_what_a_callback_or_partitioner_raises_stops_nobody_else(
@@ -175,7 +177,6 @@ ENDS = {
 }
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("how", ENDS)
 def test_a_program_that_exits_does_not_wait_long_for_a_broker_and_says_what_is_lost(
     logeion_broker: Broker, logeion_topic: TopicFactory, faults: Faults, how: str

@@ -79,6 +79,7 @@ def back(kind: Any, value: Any, codec: Any = "json") -> Any:
     return topic.decode_value(topic.encode(value, None)[0])
 
 
+@pytest.mark.second_tier
 def test_generated_classes_come_back_equal_or_are_refused() -> None:
     faults, counts = round_trips.run(range(200))
     assert not faults

@@ -20,7 +20,7 @@ from logeion.compat.kafka import KafkaProducer
 from logeion.errors import MessageTooLargeError
 from tests.harness.polling import until
 
-pytestmark = pytest.mark.not_on_tansu("it does not limit a record's size")
+pytestmark = [pytest.mark.second_tier, pytest.mark.not_on_tansu("it does not limit a record's size")]
 LARGE = b"x" * 5000
 
 
@@ -226,7 +226,6 @@ def test_the_failures_of_an_unflushed_producer_take_bounded_memory(monkeypatch):
     assert raised.value.__notes__ == ["sending 2000 records to topic 'a' failed: ValueError: 0"]
 
 
-@pytest.mark.second_tier
 def test_the_interpreters_exit_logs_for_both_clients(bootstrap, small):
     ended = program(
         """

@@ -63,6 +63,7 @@ def test_a_client_that_was_there_before_and_lives_on(
         assert [next(iter(records)).value for _ in range(6)] == [b"frozen", b"free"] * 3
 
 
+@pytest.mark.second_tier
 def test_asyncio(logeion_broker: Broker, logeion_topic: TopicFactory, freeze: Freeze) -> None:
     topic = logeion_topic(1)
 

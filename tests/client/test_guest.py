@@ -12,6 +12,8 @@ import logeion
 from logeion.errors import ConfigError
 from tests.harness.broker import running_broker
 
+pytestmark = pytest.mark.second_tier
+
 DJANGO = """
 import asyncio, os, sys
 if "preload" in sys.argv:
@@ -94,20 +96,17 @@ def run(program, folder, bootstrap, *arguments):
     return subprocess.run(command, cwd=folder, capture_output=True, text=True, timeout=200)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("order", ["patch", "preload"])
 def test_django_queries_under_gevent_beside_a_client_and_after_a_fork(bootstrap, tmp_path, order):
     done = run(DJANGO, tmp_path, bootstrap, order)
     assert (done.returncode, done.stdout.split()) == (0, ["first", *3 * ["request"], "child"]), done.stderr
 
 
-@pytest.mark.second_tier
 def test_sigterm_ends_the_children_of_a_handler_at_once_and_the_processor_after_its_commit(bootstrap, tmp_path):
     done = run(PROCESSOR, tmp_path, bootstrap, "forks", "60000")
     assert (done.returncode, done.stdout) == (0, "1\n"), done.stderr
 
 
-@pytest.mark.second_tier
 def test_a_call_that_keeps_the_gil_gets_a_warning_and_an_error_that_name_the_setting(tmp_path):
     (tmp_path / "node.toml").write_text("[groups]\nmin_session_timeout_ms = 1000\n")
     with running_broker(tmp_path, "--config", str(tmp_path / "node.toml")) as broker:

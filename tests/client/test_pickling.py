@@ -186,6 +186,7 @@ def _refuse(kind: str) -> None:
     raise DecodeError(TopicPartition("t", 1), RAW, "no")
 
 
+@pytest.mark.second_tier
 def test_errors_come_out_of_a_process_pool_as_they_were() -> None:
     with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
         with pytest.raises(ConnectError) as refused:

@@ -62,6 +62,7 @@ def in_pieces(position, most, form=RAW):
     return found
 
 
+@pytest.mark.second_tier
 @given(
     st.lists(st.tuples(FIELDS, CODECS, st.sampled_from(["plain", "stamped", "committed", "aborted"])), max_size=3),
     st.integers(1, 6),

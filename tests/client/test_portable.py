@@ -7,6 +7,8 @@ import sys
 
 import pytest
 
+pytestmark = pytest.mark.second_tier
+
 # What other systems do not have, of what this code base uses somewhere.
 MODULES = ["fcntl", "resource", "termios", "pwd", "grp", "pty", "thespian", "setproctitle", "uvicorn", "starlette"]
 CALLS = {

@@ -65,6 +65,7 @@ async def outcome(call):
     return None
 
 
+@pytest.mark.second_tier
 @pytest.mark.not_on_tansu("it has no queues")
 def test_every_public_function_names_an_argument_of_a_wrong_type(bootstrap, topic, monkeypatch):
     monkeypatch.setenv("LOGEION_BOOTSTRAP", bootstrap)  # for a constructor that goes on to connect

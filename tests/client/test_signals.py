@@ -16,6 +16,8 @@ from logeion.client.blocking import waiting
 from tests.harness.interrupts import raises_keyboard_interrupt
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 HOUR_MS = 3_600_000
 
 

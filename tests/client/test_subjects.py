@@ -135,6 +135,7 @@ def varied(schema: Any, rng: random.Random) -> Any:
     return schema | changes.get(schema.get("logicalType", schema["type"]), {})
 
 
+@pytest.mark.second_tier
 def test_generated_classes_come_back_from_other_schemas() -> None:
     for rng in map(random.Random, range(200)):
         spec = Classes(rng).spec()
@@ -183,6 +184,7 @@ def test_a_scale_changes_only_on_purpose(logeion_registry: Registry, name: str, 
     logeion_registry.assert_produced(topic, value=PAID, timeout_s=60)
 
 
+@pytest.mark.second_tier
 def test_a_class_writes_in_the_latest_version(logeion_registry: Registry, latest: logeion.Client, name: str) -> None:
     rest, topic = Rest(logeion_registry.url), Topic(name, key=Line, value=Payment, codec="avro")
     theirs = rest.register(f"{name}-value", json.dumps(PAYMENT))["id"]

@@ -20,6 +20,8 @@ from logeion.client.topics import DecodeError
 from tests.harness import async_polling
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 class Order(msgspec.Struct):
     id: int

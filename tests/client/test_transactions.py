@@ -160,6 +160,7 @@ def test_closing_aborts_an_open_transaction(kafka_bootstrap: str, producer: loge
         producer.commit_transaction()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("protocol", ["classic", "consumer"])
 def test_offsets_are_committed_with_the_records_and_an_abort_rewinds(
     kafka_bootstrap: str, client: logeion.Client, producer: logeion.Producer, name: str, source: str, protocol: str

@@ -32,6 +32,8 @@ from tests.harness.polling import until
 from tests.harness.raw_client import Connection
 from tests.soak.fuzz_live import Bystanders, fuzzed_broker, gateway_bytes, run, same_processes, settle_topic
 
+pytestmark = pytest.mark.second_tier
+
 KIB, MIB = 1 << 10, 1 << 20
 DAY_MS = 24 * 3600 * 1000
 NONE, CORRUPT, UNKNOWN_TOPIC, TOO_LARGE, INVALID_TOPIC, BAD_ACKS = 0, 2, 3, 10, 17, 21
@@ -129,7 +131,6 @@ def memory_peak(pid: int) -> int:
 # Frames ---------------------------------------------------------------------------------------------------------------
 
 
-@pytest.mark.second_tier
 def test_damaged_frames_end_no_process_take_no_memory_and_disturb_no_client(tmp_path: Path) -> None:
     with fuzzed_broker(tmp_path) as broker:
         figures = run(broker, 6_000, seed=2)
@@ -331,7 +332,6 @@ def bombs() -> dict[str, bytes]:
     }
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("topic", ["compacted", "forced", "fresh"])
 @pytest.mark.usefixtures("undisturbed")
 def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker, topic: str) -> None:
@@ -348,7 +348,6 @@ def test_a_decompression_bomb_is_refused_and_takes_bounded_memory(broker: Broker
     assert produced(broker, topic, good()) == NONE
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("undisturbed")
 def test_a_bomb_for_a_topic_that_stores_batches_as_they_come_is_not_opened(broker: Broker) -> None:
     pid = broker.actors()["partition/stamped-0"]["pid"]
@@ -475,7 +474,6 @@ def test_idle_connections_leave_files_for_connected_clients(tmp_path: Path) -> N
     assert broker.log.read_text().count("limit of 256 open files") == 1
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("drip", [b"", b"\0"], ids=["silent", "a byte now and then"])
 @pytest.mark.parametrize("begin", [b"", struct.pack(">ih", 10_000, 0)], ids=["no byte", "part of a frame"])
 def test_a_connection_that_sends_no_whole_frame_is_closed_in_time(strict: Broker, begin: bytes, drip: bytes) -> None:
@@ -488,7 +486,6 @@ def test_a_connection_that_sends_no_whole_frame_is_closed_in_time(strict: Broker
                 sock.sendall(drip)
 
 
-@pytest.mark.second_tier
 def test_a_connection_that_asks_for_something_now_and_then_stays(tmp_path: Path) -> None:
     with limited(tmp_path, "idle_ms = 4000") as broker, connect(broker) as sock:
         for _ in range(22):

@@ -27,6 +27,8 @@ from tests.harness.polling import until
 from tests.harness.wire_client import ask
 from tests.log.test_copies import at, source
 
+pytestmark = pytest.mark.second_tier
+
 FAR = 50_000_000_000
 
 
@@ -137,7 +139,6 @@ def test_a_client_waits_until_the_leaders_know_the_mark(broker: Broker, admin: l
         assert producer.send("waited", b"late").result().offset == 4
 
 
-@pytest.mark.second_tier
 def test_the_next_leader_has_the_copy_and_aborts_what_is_open(tmp_path: Path) -> None:
     batches = [transactional(FAR + producer, producer) for producer in range(3)]
     for producer in (0, 1):

@@ -19,6 +19,8 @@ from tests.harness.cluster import LONG_SESSION, Cluster, running_cluster
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 KEY = "orders-0"
 VALUES = [b"%04d" % number * 5_000 for number in range(200)]
 QUICK = LONG_SESSION | {"LOGEION_SCRUB__INTERVAL_MS": "200", "LOGEION_SCRUB__BYTES_PER_S": "100000000"}
@@ -84,7 +86,6 @@ def read(cluster: Cluster, count: int = len(VALUES)) -> list[bytes | None]:
         consumer.close()
 
 
-@pytest.mark.second_tier
 def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=QUICK) as cluster:
         sound = fill(cluster)
@@ -103,7 +104,6 @@ def test_three_replicas_that_are_damaged_in_different_places_mend_each_other(tmp
         assert 0 < metric(cluster, 1, "repair_bytes_total") < 50_000
 
 
-@pytest.mark.second_tier
 def test_a_consumer_does_not_skip_a_missing_segment_but_waits_for_another_leader(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=LONG_SESSION) as cluster:
         sound = fill(cluster)
@@ -135,7 +135,6 @@ def accept_loss(directory: Path, *flags: str) -> subprocess.CompletedProcess[str
     return run_logeion("log", "accept-loss", str(directory), *flags, timeout=30)
 
 
-@pytest.mark.second_tier
 def test_accept_loss_gives_up_only_the_batch_that_no_replica_has(tmp_path: Path) -> None:
     with running_cluster(tmp_path, environment=QUICK) as cluster:
         fill(cluster)

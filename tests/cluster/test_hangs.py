@@ -17,6 +17,8 @@ from tests.harness.error_codes import Code
 from tests.harness.polling import until
 from tests.harness.wire_client import ask
 
+pytestmark = pytest.mark.second_tier
+
 CREATE_TOPICS, CREATE_TOPICS_VERSION = 19, 7
 # What a hang of Node or Supervisor may cost on an idle machine, and what the tests allow on one that is not.
 BACK_S, CONTROL_S, SLACK_S = 5.0, 3.0, 5.0
@@ -51,7 +53,6 @@ def back(cluster: Cluster, hung: Actor, watcher: int) -> bool:
     return False
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", ["node", "supervisor"])
 def test_a_node_whose_agent_hangs_serves_again_by_itself(cluster: Cluster, kind: str) -> None:
     cluster.wait_healthy()
@@ -79,7 +80,6 @@ def test_topics_are_created_again_soon_when_the_leading_controller_hangs(cluster
     cluster.wait_healthy()
 
 
-@pytest.mark.second_tier
 def test_an_actor_that_cannot_be_forked_is_started_once_there_are_open_files_again(tmp_path: Path) -> None:
     """The cluster is new: the limit is on a descriptor's number, and restarts leave gaps in those numbers."""
     with running_cluster(tmp_path) as cluster:

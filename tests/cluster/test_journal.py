@@ -14,6 +14,8 @@ from tests.harness.broker import running_broker
 from tests.harness.command import ANSWER_S, gone, run_logeion
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 PARTITIONS, ROUNDS = 4, 12
 
 
@@ -35,7 +37,6 @@ def links(broker):
     return sorted(broker.data.glob("t-*/*.journal"))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("rebooted", [True, False])
 def test_records_that_only_the_journal_has_are_served_by_another_number_of_workers(tmp_path, monkeypatch, rebooted):
     monkeypatch.setenv("LOGEION_NODE__WORKERS", "2")
@@ -63,7 +64,6 @@ def test_records_that_only_the_journal_has_are_served_by_another_number_of_worke
         until(lambda: not links(broker), ANSWER_S, "the old journals are gone")
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("partitions", [PARTITIONS, MANY + 1])
 def test_a_clean_stop_leaves_no_journal(tmp_path, monkeypatch, partitions):
     monkeypatch.setenv("LOGEION_NODE__WORKERS", "1")

@@ -19,6 +19,8 @@ from tests.harness.command import READY_S, STOP_S, gone, run_logeion
 from tests.harness.polling import until
 from tests.harness.tools import marked
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture
 def broker(tmp_path: Path) -> Iterator[Broker]:
@@ -26,7 +28,7 @@ def broker(tmp_path: Path) -> Iterator[Broker]:
         yield running
 
 
-@pytest.mark.parametrize("name", marked(pytest.mark.second_tier, FIXED, but=set(FIXED) - {"admin", "logger"}))
+@pytest.mark.parametrize("name", FIXED)
 def test_serves_again_after_the_death_of_any_process(broker: Broker, name: str) -> None:
     victims = broker.kill_processes(f"logeion[1] {name}")
     gone(victims)
@@ -56,7 +58,6 @@ def test_no_process_outlives_the_command(broker: Broker) -> None:
     gone(before)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     "name",
     marked(
@@ -75,7 +76,6 @@ def test_a_real_fault_ends_a_process_instead_of_repeating_for_ever(broker: Broke
         assert f"pid={pid} signal=11" in found
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("name", ["controller", "node", "logger"])
 def test_a_stopped_process_does_not_freeze_the_others(broker: Broker, name: str) -> None:
     pid = broker.pid_of(f"logeion[1] {name}")
@@ -89,13 +89,11 @@ def test_a_stopped_process_does_not_freeze_the_others(broker: Broker, name: str)
             os.kill(pid, signal.SIGCONT)
 
 
-@pytest.mark.second_tier
 def test_a_stop_is_clean_even_with_a_stopped_process(broker: Broker) -> None:
     os.kill(broker.pid_of("logeion[1] node"), signal.SIGSTOP)
     assert broker.stop() == 0
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_a_signal_stops_cleanly_and_leaves_no_process_and_no_socket(broker: Broker, number: signal.Signals) -> None:
     before = broker.processes()
@@ -104,7 +102,6 @@ def test_a_signal_stops_cleanly_and_leaves_no_process_and_no_socket(broker: Brok
     assert not (broker.data / "run").exists() or not list((broker.data / "run").glob("*.sock"))
 
 
-@pytest.mark.second_tier
 def test_a_second_signal_ends_a_stop_that_hangs(tmp_path: Path) -> None:
     """The Supervisor does not run and does not count as hung, so nothing else ends this stop."""
     (tmp_path / "patient.toml").write_text("[node]\nhung_ms = 3600000\n")
@@ -135,7 +132,6 @@ def test_all_listeners_are_on_loopback(broker: Broker) -> None:
     assert listening >= len(FIXED)
 
 
-@pytest.mark.second_tier
 def test_children_hold_nothing_of_their_parents(broker: Broker) -> None:
     """A listener or a lane that a child inherited would keep accepting when its owner is dead."""
     owners: dict[str, list[str]] = {}
@@ -150,7 +146,6 @@ def test_children_hold_nothing_of_their_parents(broker: Broker) -> None:
     assert {socket_: titles for socket_, titles in owners.items() if len(titles) > 1} == {}
 
 
-@pytest.mark.second_tier
 def test_a_second_up_on_the_same_data_is_refused_with_the_reason(broker: Broker) -> None:
     second = run_logeion("up", "--port", "0", "--admin-port", "0", "--data", str(broker.data), timeout=READY_S)
     assert second.returncode == 1
@@ -169,7 +164,6 @@ def test_fresh_erases_only_a_directory_of_ours(tmp_path: Path) -> None:
     assert precious.read_text() == "years"
 
 
-@pytest.mark.second_tier
 def test_a_taken_port_is_named_and_ends_the_command(tmp_path: Path) -> None:
     with socket.socket() as taken:
         taken.bind(("127.0.0.1", 0))
@@ -183,7 +177,6 @@ def test_a_taken_port_is_named_and_ends_the_command(tmp_path: Path) -> None:
     assert "Traceback" not in done.stderr
 
 
-@pytest.mark.second_tier
 def test_a_pipe_behind_the_command_ends_with_it(tmp_path: Path) -> None:
     """``logeion up | cat``: nobody who outlives the command holds its standard output."""
     command = [sys.executable, "-m", "logeion", "up", "--port", "0", "--admin-port", "0", "--data"]

@@ -12,6 +12,8 @@ from tests.harness.in_process import run
 from tests.harness.polling import until
 from tests.harness.raw_client import RawClient, batch
 
+pytestmark = pytest.mark.second_tier
+
 MOVES = 6
 BURST = 20
 
@@ -79,7 +81,6 @@ def test_a_batch_with_acks_0_is_appended_although_its_client_has_gone_before_the
         until(lambda: all(client.end_offset("hasty", partition) for partition in range(5)), 30, "all five records")
 
 
-@pytest.mark.second_tier
 def test_a_leader_stays_and_serves_on_while_a_batch_waits_for_a_follower(tmp_path):
     settings = PATIENT | {"LOGEION_NODE__WORKERS": "2"}
     with running_cluster(tmp_path, 2, environment=settings) as cluster:

@@ -19,6 +19,8 @@ from tests.harness.command import STOP_S
 from tests.harness.polling import until
 from tests.harness.wire_client import FETCH, WireClient
 
+pytestmark = pytest.mark.second_tier
+
 TOPIC = "reads"
 GATEWAYS = 2
 
@@ -90,7 +92,6 @@ def missed(readers: list[WireClient], offset: int) -> list[str]:
     return found
 
 
-@pytest.mark.second_tier
 def test_every_gateway_of_a_node_sees_what_any_of_them_has_acknowledged(broker: Broker) -> None:
     with contextlib.ExitStack() as stack:
         clients = at_each_gateway(broker, stack)

@@ -24,6 +24,8 @@ from tests.harness.share_member import HOUR_MS, Member, acquired, configure, new
 from tests.harness.wire_client import WITHIN_S, WireClient
 from tests.wire.samples import random_message
 
+pytestmark = pytest.mark.second_tier
+
 UNKNOWN_PARTITION, UNKNOWN_MEMBER, DENIED, UNSUPPORTED, BAD_CONFIG, INVALID = 3, 25, 29, 35, 40, 42
 NOT_EMPTY, NO_GROUP, UNKNOWN_ID, FENCED, WRONG_STATE, NO_SESSION, WRONG_EPOCH = 68, 69, 100, 110, 121, 122, 123
 EXACT = {"share_acquire_mode": apis.RECORD_LIMIT}
@@ -113,7 +115,6 @@ def test_wrong_acknowledgements_and_sessions_get_kafkas_codes_and_change_nothing
     assert a.ack((1, 3, ACCEPT)) == 0
 
 
-@pytest.mark.second_tier
 def test_closing_and_disconnecting_release_at_once_but_leaving_does_not(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, [1])
     a, b, c = member(queue), member(queue), member(queue)
@@ -131,7 +132,6 @@ def test_closing_and_disconnecting_release_at_once_but_leaving_does_not(wire: Wi
     until_offsets(wire, queue[0], {(queue[0], 0): (1, 0)})
 
 
-@pytest.mark.second_tier
 def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, [8])
     worker, alone = member(queue), [(offset, offset, 5) for offset in range(8)]
@@ -140,7 +140,6 @@ def test_ranges_shrink_towards_the_last_attempt(wire: WireClient, member: Member
     until_offsets(wire, queue[0], {(queue[0], 0): (8, 0)})
 
 
-@pytest.mark.second_tier
 def test_one_open_record_stops_the_partition_at_the_limit_of_locks(wire: WireClient, member: Members) -> None:
     worker = member(new_queue(wire, [50] * 3, {"share.partition.max.record.locks": "100"}))
     assert worker.take(most=100) == [(0, 99, 1)]
@@ -149,7 +148,6 @@ def test_one_open_record_stops_the_partition_at_the_limit_of_locks(wire: WireCli
     assert worker.take() == [(100, 149, 1)], "a new setting reaches a Queue that had nothing left"
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize(
     ("level", "wanted"), [("read_uncommitted", [(0, 10, 1)]), ("read_committed", [(0, 2, 1), (5, 8, 1)])]
 )
@@ -168,7 +166,6 @@ def test_markers_are_acquired_and_aborted_records_only_without_isolation(
                     assert member(queue).take() == wanted
 
 
-@pytest.mark.second_tier
 def test_a_member_that_has_reconnected_keeps_its_locks_when_the_old_connection_ends(
     wire: WireClient, member: Members
 ) -> None:
@@ -180,7 +177,6 @@ def test_a_member_that_has_reconnected_keeps_its_locks_when_the_old_connection_e
     assert new.ack((0, 1, ACCEPT)) == 0
 
 
-@pytest.mark.second_tier
 def test_one_batch_reaches_many_waiting_members_and_none_that_has_gone(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, partitions=3)
     gone, *workers = (member(queue, [0, 1, 2]) for _ in range(21))
@@ -196,7 +192,6 @@ def test_one_batch_reaches_many_waiting_members_and_none_that_has_gone(wire: Wir
     assert got == [(number, (at, at, 1)) for number, count in ((1, 15), (2, 5)) for at in range(count)]
 
 
-@pytest.mark.second_tier
 def test_the_limits_hold_for_all_partitions_together_and_the_partitions_take_turns(
     wire: WireClient, member: Members
 ) -> None:
@@ -230,14 +225,12 @@ def test_a_job_travels_without_its_whole_batch(wire: WireClient, member: Members
     assert len(sent) < 5_000 and {7, 1_000} < {record.offset for record in read_records(sent, max_bytes=1 << 24)}
 
 
-@pytest.mark.second_tier
 def test_the_first_fetch_of_a_new_group_fixes_its_start_in_all_partitions(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [1], {"share.auto.offset.reset": "latest"}, partitions=3)
     member(queue, [0, 1, 2]).get(most=0)
     until_offsets(wire, name, {(name, 0): (1, 0), (name, 1): (0, 0), (name, 2): (0, 0)})
 
 
-@pytest.mark.second_tier
 def test_a_silent_member_keeps_its_connection_while_it_has_locks(tmp_path: Path) -> None:
     (tmp_path / "node.toml").write_text("[limits]\nidle_ms = 2000\n")
     with running_broker(tmp_path, "--config", str(tmp_path / "node.toml")) as broker:
@@ -250,7 +243,6 @@ def test_a_silent_member_keeps_its_connection_while_it_has_locks(tmp_path: Path)
             assert worker.ack((0, 0, ACCEPT)) == 0
 
 
-@pytest.mark.second_tier
 def test_a_forgotten_partition_is_not_fetched_but_keeps_its_locks(wire: WireClient, member: Members) -> None:
     queue = new_queue(wire, [1, 1])
     worker = member(queue)
@@ -259,7 +251,6 @@ def test_a_forgotten_partition_is_not_fetched_but_keeps_its_locks(wire: WireClie
     assert worker.ack((0, 0, ACCEPT)) == 0
 
 
-@pytest.mark.second_tier
 def test_the_next_request_of_a_session_ends_its_waiting_fetch(wire: WireClient, member: Members) -> None:
     worker = member(new_queue(wire, [1]))
     assert worker.take() == [(0, 0, 1)]
@@ -269,7 +260,6 @@ def test_the_next_request_of_a_session_ends_its_waiting_fetch(wire: WireClient, 
     assert acquired(worker.end()) == {0: [(0, 0, 2)]}
 
 
-@pytest.mark.second_tier
 def test_a_waiting_fetch_outlasts_its_queue_and_learns_that_its_topic_is_gone(
     broker: Broker, wire: WireClient, member: Members
 ) -> None:
@@ -288,7 +278,6 @@ def test_a_waiting_fetch_outlasts_its_queue_and_learns_that_its_topic_is_gone(
     assert holder.end().responses[0].partitions[0].error_code == UNKNOWN_ID
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("has_lock", [False, True])
 def test_the_restart_of_a_queue_keeps_the_leader_epoch(
     broker: Broker, wire: WireClient, member: Members, has_lock: bool
@@ -303,7 +292,6 @@ def test_the_restart_of_a_queue_keeps_the_leader_epoch(
     assert leader_epoch(wire, name) == epoch
 
 
-@pytest.mark.second_tier
 def test_the_reset_of_a_group_with_a_lock_leaves_the_leader_alone(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [1, 1])
     assert member(queue).take()[0][0] == 0
@@ -314,7 +302,6 @@ def test_the_reset_of_a_group_with_a_lock_leaves_the_leader_alone(wire: WireClie
     assert leader_epoch(wire, name) == epoch
 
 
-@pytest.mark.second_tier
 def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, member: Members) -> None:
     name, _ = queue = new_queue(wire, [10], partitions=2)
 
@@ -350,7 +337,6 @@ def test_only_a_group_without_members_is_reset_or_deleted(wire: WireClient, memb
     assert worker.take() == [(0, 9, 1)]
 
 
-@pytest.mark.second_tier
 def test_random_requests_about_a_real_queue_are_all_answered(wire: WireClient, member: Members) -> None:
     name, topic_id = queue = new_queue(wire, [10])
     chance, worker = Random(25), member(queue)
@@ -377,7 +363,6 @@ def test_random_requests_about_a_real_queue_are_all_answered(wire: WireClient, m
     assert worker.epoch > 100
 
 
-@pytest.mark.second_tier
 def test_group_settings_are_checked_and_shown(wire: WireClient) -> None:
     for key, good, bad in (
         ("share.auto.offset.reset", "by_duration:PT1H", "by_duration:soon"),
@@ -395,7 +380,6 @@ def test_group_settings_are_checked_and_shown(wire: WireClient) -> None:
         assert [(row.value, row.config_source) for row in wire.ask(32, 4, request).results[0].configs] == [(good, 8)]
 
 
-@pytest.mark.second_tier
 def test_a_waiting_member_gets_no_record_after_its_right_has_ended(
     wire: WireClient, admin: logeion.Admin, member: Members
 ) -> None:
@@ -411,7 +395,6 @@ def test_a_waiting_member_gets_no_record_after_its_right_has_ended(
     assert worker.take() == [(0, 0, 1)]
 
 
-@pytest.mark.second_tier
 def test_dead_letters_go_only_to_a_topic_that_may_be_written(
     wire: WireClient, admin: logeion.Admin, member: Members
 ) -> None:
@@ -424,7 +407,6 @@ def test_dead_letters_go_only_to_a_topic_that_may_be_written(
     assert denied.error_code == DENIED and "WRITE" in denied.error_message and not denied.acquired_records
 
 
-@pytest.mark.second_tier
 def test_fetched_bytes_count_for_the_consumers_quota(wire: WireClient, admin: logeion.Admin, member: Members) -> None:
     worker = member(new_queue(wire, [1_000, 1_000]))
     admin.set_quota({"consumer_byte_rate": 1_000}, client_id="wire")
@@ -438,7 +420,6 @@ def test_fetched_bytes_count_for_the_consumers_quota(wire: WireClient, admin: lo
     assert acquired(answer) == {0: [(0, 999, 1)]} and answer.throttle_time_ms > 5_000
 
 
-@pytest.mark.second_tier
 def test_nothing_of_share_groups_is_stored_below_their_feature_level(tmp_path: Path) -> None:
     with running_broker(tmp_path) as broker, WireClient(broker.bootstrap) as wire:
 

@@ -66,6 +66,7 @@ async def admin_port(folder: Path, tls: bool, **limits: float) -> AsyncIterator[
         await until(lambda: not state.connections and not state.tasks)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("stall", STALLS)
 async def test_a_stalled_connection_gives_way_but_a_request_in_work_stays(
     tmp_path: Path, tls: bool, stall: str

@@ -15,6 +15,8 @@ from tests.console.users import all_routes
 from tests.harness.broker import running_broker
 from tests.harness.secured import PASSWORDS, Secrets
 
+pytestmark = pytest.mark.second_tier
+
 
 def test_each_token_opens_only_its_part(tmp_path: Path) -> None:
     files = Secrets(tmp_path)

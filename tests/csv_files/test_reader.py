@@ -244,6 +244,7 @@ ODD = ["", " 1 ", '" 1"', '"x\ny"', "-0", "007", "1.234", "2.5", "NA", "Total", 
 ODD += ["x;y", '"', "0000-00-00", "2030-02-30", "2030-01-02 03:04:05", "01/02/2030", "13/02/2030", "é", "\udcff"]
 
 
+@pytest.mark.second_tier
 @given(st.sampled_from(list(USUAL)), st.data())
 def test_blocks_of_rows_are_read_as_single_rows_are(kind, data):
     table = [["k", USUAL[kind]] for _ in range(40)]

@@ -18,6 +18,8 @@ from tests.database.conftest import on, on_all
 from tests.database.test_outbox import published
 from tests.harness.tools import ROOT
 
+pytestmark = pytest.mark.second_tier
+
 TEXT = "a :b ? %s"
 
 
@@ -77,7 +79,6 @@ def test_django_saves_publishes_and_applies_in_transactions(db, kind, logeion_br
     run_django(db, kind, logeion_broker, logeion_topic())
 
 
-@pytest.mark.second_tier
 @on("postgresql")
 def test_a_lost_connection_costs_a_django_worker_one_attempt(db, kind, logeion_broker):
     command = [sys.executable, "-m", "tests.database.django_worker", json.dumps(django_settings(db, kind))]

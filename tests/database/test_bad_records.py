@@ -18,6 +18,8 @@ from tests.database.test_outbox import save
 from tests.harness.broker import running_broker
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 def skip(db, error, topic, offset):
     """Follows the error's advice."""
@@ -42,7 +44,6 @@ def test_a_wrong_statement_is_not_retried_and_costs_only_its_record(db, consume,
     assert db.done() == ["a:0", "a:1", "a:3"]
 
 
-@pytest.mark.second_tier
 @on("postgresql")
 def test_a_record_that_fails_only_at_the_commit_is_named(db, consume, send, topic):
     db.ask("ALTER TABLE done ADD UNIQUE (what) INITIALLY DEFERRED")

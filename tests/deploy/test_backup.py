@@ -43,6 +43,8 @@ from tests.harness.secured import profile
 from tests.mirror.harness import offsets as offsets_of
 from tests.mirror.harness import read
 
+pytestmark = pytest.mark.second_tier
+
 
 class Case:
     """A topic of two partitions, which is saved, and restored under another name."""
@@ -144,7 +146,6 @@ def test_groups_go_on_with_the_same_record_and_only_committed_records_are_kept(
         ]
 
 
-@pytest.mark.second_tier
 def test_transactions_that_run_during_a_back_up_are_saved_whole(case: Case) -> None:
     stop = threading.Event()
 
@@ -192,7 +193,6 @@ async def test_the_search_for_safe_ends_goes_on_after_a_commit_or_retention(monk
     assert await cut.find(AsyncMock()) == ({}, True)
 
 
-@pytest.mark.second_tier
 def test_a_key_that_is_compacted_during_the_back_up_is_kept(case: Case, monkeypatch: pytest.MonkeyPatch) -> None:
     case.send(b"old", key=b"price")
     case.send(None, key=b"gone")
@@ -220,7 +220,6 @@ def test_retention_may_overtake_a_back_up(case: Case, monkeypatch: pytest.Monkey
     assert case.restored() == [b"2"]
 
 
-@pytest.mark.second_tier
 def test_every_damage_is_refused_before_anything_changes(case: Case) -> None:
     case.send(b"a", b"b")
     case.send(b"c", partition=1)
@@ -259,7 +258,6 @@ def test_an_unreadable_batch_is_found_before_a_restore_and_can_be_left_out(case:
     assert case.restored() == [b"a", b"b"]
 
 
-@pytest.mark.second_tier
 def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_path: Path) -> None:
     with cluster() as nodes:
         name = nodes.topic(replication_factor=1)
@@ -274,7 +272,6 @@ def test_a_back_up_during_a_reassignment_saves_the_replicas_of_the_target(tmp_pa
     assert archive.read_manifest(tmp_path).topics[0].replicas == 1
 
 
-@pytest.mark.second_tier
 def test_a_partition_whose_last_records_were_given_up_is_read_to_its_end_and_saved(tmp_path: Path) -> None:
     with cluster(1, {"scrub.interval_ms": "100"}) as node, connect(node.bootstrap) as client:
         case = Case(node.bootstrap, client, node.topic(), tmp_path)
@@ -432,7 +429,6 @@ def test_a_mirrors_settings_in_the_back_up_of_an_older_release_are_left_out(case
     until(lambda: case.admin.topic_configs(case.copy) == case.admin.topic_configs(case.name), 10)
 
 
-@pytest.mark.second_tier
 def test_without_the_right_or_the_feature_records_get_new_offsets(case: Case) -> None:
     with_gaps(case)
     case.save()
@@ -446,7 +442,6 @@ def test_without_the_right_or_the_feature_records_get_new_offsets(case: Case) ->
         assert "3 records at new offsets" in said and "mirror.version" in said
 
 
-@pytest.mark.second_tier
 def test_memory_does_not_grow_with_the_topic(case: Case) -> None:
     case.send(*[random.Random(1).randbytes(100_000)] * 400)
     tracemalloc.start()
@@ -458,7 +453,6 @@ def test_memory_does_not_grow_with_the_topic(case: Case) -> None:
         tracemalloc.stop()
 
 
-@pytest.mark.second_tier
 def test_a_secured_cluster_comes_back_in_a_new_cluster(tmp_path: Path, kafka_bootstrap: str) -> None:
     saved, again, passwords = tmp_path / "saved", tmp_path / "again", tmp_path / "passwords"
     settings = [

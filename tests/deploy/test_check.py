@@ -17,6 +17,8 @@ from logeion.log.formats.checkpoints import encode_topic_id
 from tests.harness.in_process import run
 from tests.harness.served import Served
 
+pytestmark = pytest.mark.second_tier
+
 Check = Callable[..., str]
 TLS = 'cert_file = "{0}/node.pem"\nkey_file = "{0}/node.key"\nca_file = "{0}/ca.pem"\n'
 
@@ -49,7 +51,6 @@ def check(cluster: Served, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> C
     return checked
 
 
-@pytest.mark.second_tier
 def test_good_settings_pass_and_nothing_is_changed(cluster: Served, check: Check) -> None:
     for node in cluster.nodes:
         said = check(node, "", "", "--ready-file", cluster.folder / "ready-1", code=0)
@@ -57,7 +58,6 @@ def test_good_settings_pass_and_nothing_is_changed(cluster: Served, check: Check
     assert (cluster.folder / "ready-1").exists() and not (cluster.folder / "data-2").exists()
 
 
-@pytest.mark.second_tier
 def test_a_port_that_is_taken_or_named_twice_is_refused(cluster: Served, check: Check) -> None:
     assert "needed twice" in check(1, "port = 0", f"port = {cluster.ports[1]}")
     assert "in use" in check(2, "port = 0", f"port = {cluster.ports[1]}")

@@ -17,6 +17,8 @@ from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.sync_world import Served, SyncWorld
 from tests.log.world import NOW, append, batches_of, compact, open_log, records_of
 
+pytestmark = pytest.mark.second_tier
+
 
 @dataclass
 class Told:
@@ -224,9 +226,9 @@ def _stopped_at(step: int | None, run: str) -> tuple[MemoryDisk, Told]:
     [
         ("delete", "host"),
         ("delete-journal", "host"),
-        pytest.param("compact", "host", marks=pytest.mark.second_tier),
-        pytest.param("compact-journal", "host", marks=pytest.mark.second_tier),
-        pytest.param("delete-journal", "volume", marks=pytest.mark.second_tier),
+        ("compact", "host"),
+        ("compact-journal", "host"),
+        ("delete-journal", "volume"),
     ],
 )
 def test_every_crash_point_of_a_short_run_recovers_to_all_that_was_reported_durable(run: str, lost: str) -> None:

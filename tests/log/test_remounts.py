@@ -15,6 +15,8 @@ from logeion.log.restart.opening import has_to_be_checked, is_young
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import DIRECTORY, NOW, append, records_of
 
+pytestmark = pytest.mark.second_tier
+
 SEGMENT = f"{DIRECTORY}/{names.stem(0)}{names.LOG}"
 SYNCED = [b"first", b"second", b"third"]
 

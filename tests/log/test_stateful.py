@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -14,6 +15,8 @@ from logeion.wire.errors import StorageError
 from logeion.wire.records import read_records
 from tests.log.disk import HOST_CRASHES, MemoryDisk
 from tests.log.world import DIRECTORY, NOW, append, batches_of, open_log, records_of
+
+pytestmark = pytest.mark.second_tier
 
 
 class LogMachine(RuleBasedStateMachine):

@@ -107,6 +107,7 @@ STEPS: dict[str, tuple[Callable[[Log], object], tuple[int, int, int]]] = {
 }
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("name", STEPS)
 def test_a_crash_at_any_step_leaves_the_log_as_before_or_as_after(name: str) -> None:
     step, after = STEPS[name]

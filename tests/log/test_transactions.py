@@ -329,6 +329,7 @@ def live(seed: int) -> None:
         ]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(40))
 def test_a_reader_gets_exactly_the_committed_records_whatever_happens_to_the_log(seed: int) -> None:
     live(seed)

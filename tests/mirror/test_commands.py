@@ -17,6 +17,8 @@ from tests.harness.polling import until
 from tests.harness.registry import Rest, settled
 from tests.mirror.harness import WITHIN_S, await_copy
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(scope="module")
 def old() -> Iterator[Broker]:
@@ -104,7 +106,6 @@ def test_a_mirror_that_cannot_work_is_refused_with_its_cause(old: Broker, new: B
     assert free not in run("topic", "ls", "-b", new.bootstrap)
 
 
-@pytest.mark.second_tier
 def test_a_mirror_is_changed_deleted_taken_up_again_and_forced(old: Broker, new: Broker, tmp_path: Path) -> None:
     topic, profile = old.topic(), tmp_path / "old.properties"
     profile.write_text(f"bootstrap.servers={old.bootstrap}\n")
@@ -140,7 +141,6 @@ def test_a_mirror_is_changed_deleted_taken_up_again_and_forced(old: Broker, new:
     )
 
 
-@pytest.mark.second_tier
 def test_schemas_keep_their_ids_and_the_registry_writes_only_after_the_promotion(old: Broker, new: Broker) -> None:
     there, here = Rest(old.registry_url()), Rest(new.registry_url())
     mirror(new, "create", "schemas", "--from", old.bootstrap, "_schemas")

@@ -34,6 +34,8 @@ from tests.harness.command import ANSWER_S
 from tests.harness.in_process import run
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 GUARDED = {"acls.enabled": "true", "acls.allow_if_no_acl": "true", "acls.super_users": "User:ANONYMOUS"}
 
 

@@ -313,5 +313,6 @@ assert os.wait()[1] == 0, "a forked child counts from zero"
 """
 
 
+@pytest.mark.second_tier
 def test_while_it_is_off_opentelemetry_is_not_imported(bootstrap: str, topic: str) -> None:
     subprocess.run([sys.executable, "-c", OFF, bootstrap, topic], check=True, timeout=PATIENCE_S)

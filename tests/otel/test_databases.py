@@ -11,6 +11,8 @@ from opentelemetry import baggage, context, trace
 
 from logeion.database import create_tables, run_consumer, run_relay, save_event
 
+pytestmark = pytest.mark.second_tier
+
 
 def read_context():
     return trace.get_current_span().get_span_context().trace_id, baggage.get_baggage("user")

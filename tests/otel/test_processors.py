@@ -19,6 +19,8 @@ from tests.streams.programs import PAY_MS, Counter, Order, Shop
 from tests.streams.scene import WAIT_S, Scene
 from tests.streams.test_broker import once_before
 
+pytestmark = pytest.mark.second_tier
+
 CONSUMED, FAILED, LAG = "messaging.client.consumed.messages", "logeion.client.failed", "logeion.client.lag"
 
 

@@ -69,6 +69,7 @@ def test_a_json_schema_keeps_its_text_and_its_meaning(document: Any, good: Any, 
         parsed.encode(bad)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("inline", [False, True])
 @pytest.mark.parametrize("tagged", [False, True])
 def test_a_tree_with_many_kinds_of_node_can_change(inline: bool, tagged: bool) -> None:

@@ -21,6 +21,8 @@ from tests.sim.world.disk import ProcessFiles
 from tests.sim.world.engine import Violated
 from tests.sim.world.quorum_judge import DIRECTORY
 
+pytestmark = pytest.mark.second_tier
+
 
 def cut_power(stage, nodes=(1, 2, 3)):
     """No watermark and no note of a sync has reached a disk. The records are in the segments alone."""
@@ -144,7 +146,6 @@ def test_an_unregistered_node_cannot_vouch_for_its_log_either():
     stage.calm()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("at", range(17))
 @pytest.mark.parametrize("bit", [0, 1])
 def test_a_flip_outside_the_crc_of_the_last_batch_loses_no_record(at, bit):

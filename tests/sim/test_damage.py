@@ -23,6 +23,8 @@ from tests.sim.stage import Stage
 from tests.sim.world.configs import DATA
 from tests.sim.world.disk import ProcessFiles
 
+pytestmark = pytest.mark.second_tier
+
 SEEDS = int(os.environ.get("LOGEION_DAMAGE_SEEDS", "12"))
 BATCHES = 60
 
@@ -211,7 +213,6 @@ def test_a_replica_whose_directory_is_gone_is_copied_anew() -> None:
     stage.restored()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(SEEDS))
 def test_any_damage_on_two_replicas_is_mended_also_if_the_repair_is_interrupted(seed: int) -> None:
     stage, chance = Rotting(seed), random.Random(seed)

@@ -12,6 +12,8 @@ from logeion.wire.records import Record, build_batch
 from tests.sim.test_damage import BATCHES, Rotting
 from tests.sim.world.disk import ProcessFiles
 
+pytestmark = pytest.mark.second_tier
+
 
 class Compacted(Rotting):
     """The records at odd offsets share one key, so compaction leaves many gaps."""

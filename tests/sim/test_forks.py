@@ -12,6 +12,8 @@ from tests.sim.faults.bad_disk import restore, snapshot
 from tests.sim.test_damage import Rotting
 from tests.sim.world.quorum_judge import DIRECTORY
 
+pytestmark = pytest.mark.second_tier
+
 
 def rolled_back(seed, *, same_term=False, **settings):
     """All are down. Only node 1 has the newest records and the topic `new`: 3 was away, and 2 is rolled back."""
@@ -42,7 +44,6 @@ def forget_history(stage):
         setattr(stage.judge, name, lambda *arguments: None)
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(6))
 def test_voters_that_start_together_elect_the_newest_log(seed):
     stage = rolled_back(seed)
@@ -52,7 +53,6 @@ def test_voters_that_start_together_elect_the_newest_log(seed):
     stage.restored()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("snapshot_bytes", [1_048_576, 1_500])
 @pytest.mark.parametrize("same_term", [False, True])
 def test_the_nodes_that_return_later_remove_nothing_and_the_loss_is_noted(same_term, snapshot_bytes):
@@ -136,7 +136,6 @@ def test_a_node_of_another_cluster_is_no_fork():
     assert not belonging.is_forked(Subscribe(from_offset=0, cluster="theirs", history=stamp))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(6))
 def test_a_node_that_has_followed_the_forked_leader_does_not_put_that_leader_out(seed):
     stage = rolled_back(seed)

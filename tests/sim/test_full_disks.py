@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.sim.stage import Stage
+
+pytestmark = pytest.mark.second_tier
 
 
 def test_a_leader_with_a_full_disk_hands_over() -> None:

@@ -15,6 +15,8 @@ from tests.sim.test_damage import Rotting, distrust_disks
 from tests.sim.world.configs import DATA
 from tests.sim.world.disk import ProcessFiles
 
+pytestmark = pytest.mark.second_tier
+
 
 def lose(stage: Rotting, node: int, what: str) -> None:
     files, segments = stage.files(node), stage.segments(node)
@@ -50,7 +52,6 @@ def test_a_leader_that_has_written_on_in_an_emptied_directory_gets_its_records_b
     stage.restored()
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("what", ["directory", "files", "segments", "newest segments", "tail"])
 def test_a_replica_that_returns_first_after_a_power_cut_makes_way_for_a_sound_one(what: str) -> None:
     stage = Rotting(scrub_ms=0, nodes=5, voters=5, replicas=2)

@@ -13,6 +13,8 @@ from tests.sim.stage import Stage
 from tests.sim.test_scenarios_gateways import Client
 from tests.sim.world.gateways import GatewayProcess
 
+pytestmark = pytest.mark.second_tier
+
 ADDRESS = "127.0.0.7"
 
 

@@ -20,6 +20,8 @@ from tests.sim.world.gateway_history import Heard
 from tests.sim.world.gateway_judge import GatewayJudge
 from tests.sim.world.world import World
 
+pytestmark = pytest.mark.second_tier
+
 
 @cache
 def run_clean(scenario: Callable[[], None]) -> None:

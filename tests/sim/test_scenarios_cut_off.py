@@ -7,6 +7,8 @@ import pytest
 from logeion.actors.node.cut_off import is_cut_off
 from tests.sim.stage import Stage
 
+pytestmark = pytest.mark.second_tier
+
 
 def refusing(stage: Stage) -> list[int]:
     return [process.host for process in stage.gateways() if process.serves and process.gateway.cluster.cut_off_from]

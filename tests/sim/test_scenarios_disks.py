@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from unittest import mock
 
+import pytest
+
 from logeion.log.disk import journal
 from tests.sim.stage import FAR, Stage
 from tests.sim.world.disk import ProcessFiles
+
+pytestmark = pytest.mark.second_tier
 
 LOG = "/data/t-0"
 

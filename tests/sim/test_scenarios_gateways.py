@@ -4,12 +4,16 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from logeion.actors import messages as m
 from logeion.actors.storage.commits import BUSY_STEPS
 from tests.sim.clients.gateway_clients import GatewaySender
 from tests.sim.clients.gateway_readers import LATEST, GatewayConsumer
 from tests.sim.stage import Stage
 from tests.sim.world.gateways import GatewayProcess
+
+pytestmark = pytest.mark.second_tier
 
 
 class Client(GatewayConsumer, GatewaySender):

@@ -14,6 +14,8 @@ from tests.sim.faults.hangs import DEFAULT_TIMEOUTS, LIMIT_S, hang
 from tests.sim.stage import Stage
 from tests.sim.world.system import SimSystem
 
+pytestmark = pytest.mark.second_tier
+
 
 def subscription(stage: Stage, node: int) -> Any:
     """The lane on which this node without a vote follows the metadata log."""

@@ -7,6 +7,8 @@ import pytest
 from tests.sim.stage import Stage
 from tests.sim.world.process import Process
 
+pytestmark = pytest.mark.second_tier
+
 
 def quorum_leader(stage: Stage) -> Process:
     stage.controller()

@@ -11,6 +11,8 @@ from logeion.actors.storage import upkeep
 from tests.sim.stage import Stage
 from tests.sim.world.world import TOPIC
 
+pytestmark = pytest.mark.second_tier
+
 
 def pass_time(stage: Stage, seconds: float) -> None:
     until = stage.engine.time + seconds

@@ -31,6 +31,8 @@ from tests.sim.world.lanes import SimLane
 from tests.sim.world.network import Port
 from tests.sim.world.replicas import PartitionProcess
 
+pytestmark = pytest.mark.second_tier
+
 
 def test_a_follower_that_restarts_before_it_heard_of_the_watermark_keeps_what_it_has() -> None:
     """KIP-101, first case (KAFKA-1211)."""

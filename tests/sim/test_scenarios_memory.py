@@ -12,6 +12,8 @@ from tests.sim.clients.members import ConsumerMember
 from tests.sim.test_groups_on_cluster import Scene
 from tests.sim.test_scenarios_queues import QueueStage
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(autouse=True)
 def no_collector():

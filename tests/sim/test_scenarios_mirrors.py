@@ -20,6 +20,8 @@ from tests.sim.mirror_world import MirrorWorld, Plan
 from tests.sim.test_scenarios_transactions import TransactionStage
 from tests.sim.world.world import TOPIC
 
+pytestmark = pytest.mark.second_tier
+
 
 class MirrorStage(TransactionStage, MirrorWorld):
     """One partition whose source begins at offset 10. Its first two batches, up to offset 12, are copied."""

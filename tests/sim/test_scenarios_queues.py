@@ -7,6 +7,7 @@ from contextlib import suppress
 from typing import Any
 from unittest import mock
 
+import pytest
 from msgspec.structs import replace
 
 from logeion.actors import messages as m
@@ -23,6 +24,8 @@ from tests.sim.queue_world import Plan, QueueWorld
 from tests.sim.stage import FAR
 from tests.sim.test_scenarios_transactions import Client, TransactionStage
 from tests.sim.world.world import TOPIC
+
+pytestmark = pytest.mark.second_tier
 
 SETTINGS = QueueSettings(offset_reset="earliest", lock_ms=1000, dead_letter_topic=LETTERS, copies_records=True)
 

@@ -21,6 +21,8 @@ from tests.sim.test_scenarios_queues import QueueStage
 from tests.sim.test_scenarios_transactions import Client, TransactionStage
 from tests.sim.world.configs import PACE
 
+pytestmark = pytest.mark.second_tier
+
 SESSION_S = PACE.session_ms / 1000
 
 

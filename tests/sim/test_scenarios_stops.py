@@ -6,6 +6,8 @@ import pytest
 
 from tests.sim.stage import Stage
 
+pytestmark = pytest.mark.second_tier
+
 
 def stopped(apart_s: float, **settings: object) -> Stage:
     """Nodes 1, 2 and 3 were told to stop in this order, while a producer wrote."""

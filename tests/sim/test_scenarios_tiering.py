@@ -18,6 +18,8 @@ from tests.sim.tiering_world import BUSY, Plan, TieringWorld
 from tests.sim.world.bucket import DAMAGED, LATE, REFUSED
 from tests.sim.world.world import TOPIC
 
+pytestmark = pytest.mark.second_tier
+
 PAIR = {"nodes": 2, "replicas": 2, "assigned": [1, 2]}
 # The only voter has no replica, so it outlives both.
 APART = {"nodes": 3, "replicas": 2, "assigned": [2, 3]}

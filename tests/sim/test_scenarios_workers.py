@@ -6,6 +6,8 @@ import pytest
 
 from tests.sim.stage import Stage
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.mark.parametrize("fault", ["the actor crashes", "the worker dies", "the worker hangs"])
 def test_neighbours_end_only_with_their_worker_and_all_come_back(fault: str) -> None:

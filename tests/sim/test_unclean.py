@@ -11,10 +11,11 @@ from tests.sim.unclean_seeds import run_some
 from tests.sim.world.engine import Stuck
 from tests.sim.world.unclean_judge import UncleanJudge
 
+pytestmark = pytest.mark.second_tier
+
 ELECTED_S = 5.0
 
 
-@pytest.mark.second_tier
 def test_seeds_of_this_class_lose_what_they_may_and_nothing_else() -> None:
     tally = run_some((0, 12))
     assert tally.failed == []

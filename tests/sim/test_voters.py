@@ -10,6 +10,8 @@ from tests.sim.stage import Stage
 from tests.sim.world.quorum_judge import DIRECTORY, newest_set
 from tests.sim.world.world import Settings
 
+pytestmark = pytest.mark.second_tier
+
 
 def test_a_seed_of_the_class_moves_voters_and_no_other_does() -> None:
     assert [seed for seed in range(100) if drawn(seed).moves_voters] == [seed for seed in range(100) if seed % 16 == 3]
@@ -22,7 +24,6 @@ def have_moved(worlds: list[ClusterWorld]) -> bool:
     return far and sum(len(world.quorum.sets) > 1 for world in worlds) > len(worlds) // 2
 
 
-@pytest.mark.second_tier
 def test_the_quorum_moves_and_ends_whole() -> None:
     events = (
         "becomes a voter",

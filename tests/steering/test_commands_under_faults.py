@@ -9,8 +9,9 @@ import logeion
 from logeion.cli.shells.session import Session
 from tests.steering.conftest import Commands, eventually
 
+pytestmark = pytest.mark.second_tier
 
-@pytest.mark.second_tier
+
 def test_a_first_group_and_a_first_transaction_name_the_drained_node(cluster, run):
     run("topic create few --replication-factor 1")
     run("cluster drain 3 --yes")
@@ -21,7 +22,6 @@ def test_a_first_group_and_a_first_transaction_name_the_drained_node(cluster, ru
     run("group reset first -t few --to-earliest --yes")
 
 
-@pytest.mark.second_tier
 def test_a_changed_setting_is_shown_although_the_first_node_hears_of_the_change_late(cluster, run):
     run("topic create tuned")
     with logeion.connect(cluster.bootstrap) as client:
@@ -34,7 +34,6 @@ def test_a_changed_setting_is_shown_although_the_first_node_hears_of_the_change_
         assert [row["value"] for row in rows if row["name"] == name] == ["45000"]
 
 
-@pytest.mark.second_tier
 def test_a_changed_setting_is_shown_although_the_controller_has_just_died(cluster, run):
     with logeion.connect(cluster.bootstrap) as client:
         dead = client.admin.cluster().controller_id

@@ -9,6 +9,8 @@ import logeion
 from tests.harness.tools import ROOT
 from tests.steering.conftest import eventually
 
+pytestmark = pytest.mark.second_tier
+
 
 def walk(run, title):
     """Each command must print the lines that the page shows. There … stands for any text."""
@@ -29,7 +31,6 @@ def must_print(run, command, *lines):
     eventually(printed, lambda: "".join(run.attempt(command)[1:]))
 
 
-@pytest.mark.second_tier
 def test_find_the_consumer_that_is_stuck(cluster, run):
     cluster.topic(name="orders")
     with logeion.connect(cluster.bootstrap, client_id="billing-7") as client, client.producer() as producer:
@@ -44,7 +45,6 @@ def test_find_the_consumer_that_is_stuck(cluster, run):
             walk(run, "Consumer lag does not shrink")
 
 
-@pytest.mark.second_tier
 def test_find_the_partition_that_lacks_a_copy(cluster, run):
     admin = AdminClient({"bootstrap.servers": cluster.bootstrap, "log_level": 0})
     admin.create_topics([NewTopic("payments", 1, replica_assignment=[[1, 2, 3]])])["payments"].result(30)

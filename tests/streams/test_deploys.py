@@ -66,6 +66,7 @@ def made(kind: Any, data: str) -> Any:
     return Topic("t", value=kind).decode_value(data.encode())
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("changes", [200, pytest.param(10_000, marks=[pytest.mark.release, pytest.mark.timeout(900)])])
 def test_generated_changes_give_no_silent_difference(changes: int) -> None:
     counts = class_changes.run(changes)
@@ -435,6 +436,7 @@ def test_missing_rights_on_the_checkpoints_are_named(tmp_path: Path, caplog: pyt
             streams.run(stateless, until="end", state_dir=tmp_path, **user)
 
 
+@pytest.mark.second_tier
 def test_a_view_refuses_an_asyncio_client(scene: Scene) -> None:
     async def view() -> None:
         async with aio.connect(scene.bootstrap) as client:

@@ -25,6 +25,7 @@ def pricing(seen: list[Any], prices: Topic[Any, Any] = PRICES, **options: Any) -
     return processor
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("commits", [False, True])
 @pytest.mark.parametrize("seed", range(4))
 def test_look_ups_equal_a_model_though_both_inputs_are_disordered(seed: int, commits: bool) -> None:

@@ -21,6 +21,8 @@ from tests.harness.restores import renumber
 from tests.streams.programs import Counter
 from tests.streams.scene import WAIT_S, Scene
 
+pytestmark = pytest.mark.second_tier
+
 
 @pytest.fixture(params=["the same offsets", "new offsets"])
 def either_way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -79,7 +81,6 @@ def copier(scene: Scene, inputs: str = "a") -> tuple[streams.Processor, list[Top
     return processor, sources, sink
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("how", ["whole", "without groups", "interrupted"])
 @pytest.mark.usefixtures("either_way")
 def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
@@ -107,7 +108,6 @@ def test_a_processor_that_worked_during_the_back_up_goes_on_exactly(
     assert scene.values(counter.sink, 6) == [1, 2, 3, 4, 5, 6]
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("either_way")
 def test_a_compacted_changelog_is_restored(scene: Scene) -> None:
     counter, sent = scene.counter(), []
@@ -131,7 +131,6 @@ def test_a_compacted_changelog_is_restored(scene: Scene) -> None:
     assert scene.values(counter.sink, len(sent) + 1) == list(range(1, len(sent) + 2))
 
 
-@pytest.mark.second_tier
 @pytest.mark.parametrize("works_meanwhile", [False, True])
 @pytest.mark.usefixtures("either_way")
 def test_a_repartitioned_input_and_a_history_are_restored(
@@ -190,7 +189,6 @@ def test_an_input_may_be_restored_alone_but_checkpoints_may_not(scene: Scene) ->
     assert "may be newer" in restore(scene, "--skip", "existing", code=1)
 
 
-@pytest.mark.second_tier
 @pytest.mark.usefixtures("either_way")
 def test_checkpoints_are_not_restored_beside_a_restored_changelog_that_has_grown(scene: Scene) -> None:
     counter = scene.counter()
@@ -254,7 +252,6 @@ def test_a_processor_without_state_goes_back_once_even_if_the_reset_keeps_the_me
     assert scene.values(sink, 5) == list("abcbc")
 
 
-@pytest.mark.second_tier
 def test_a_processor_without_state_follows_inputs_that_grow(scene: Scene, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(layout, "WATCH_S", 0.05)
     monkeypatch.setattr(starts, "METADATA_AGE_S", 0.05)

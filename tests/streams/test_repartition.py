@@ -133,6 +133,7 @@ def small_batches(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(exchange, "ENDS_MAX", 3)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(12))
 @pytest.mark.usefixtures("small_batches")
 def test_tasks_at_any_speed_and_with_crashes_give_the_results_of_a_plain_loop(seed: int) -> None:

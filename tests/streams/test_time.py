@@ -22,6 +22,7 @@ def summing(kind: Tumbling | Hopping, to: Any = OUT, **options: Any) -> Processo
     return processor
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("days", [1, 2])
 @pytest.mark.parametrize(
     ("zone", "first"),

@@ -43,6 +43,7 @@ def by_model(kind: Kind, records: list[tuple[str, int]]) -> tuple[list[tuple[str
     return sorted((*window, sorted(members)) for window, members in windows.items() if window[2] + delay <= now), late
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("kind", [Tumbling(10), Tumbling(10, 4), Hopping(10, 4, 3), Session(4), Session(3, 9)], ids=str)
 @settings(max_examples=10)
 @given(st.lists(st.tuples(st.sampled_from("ab"), st.integers(0, 24)), min_size=24, max_size=24))

@@ -26,6 +26,7 @@ def codes(message: object) -> list[int]:
     return found
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("key", sorted(apis.APIS.keys() - {METADATA}), ids=lambda key: apis.APIS[key].name)
 def test_a_refusal_carries_the_error_in_every_version(key: int) -> None:
     api = apis.APIS[key]

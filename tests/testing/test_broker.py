@@ -19,6 +19,8 @@ from logeion.testing import Broker, Cluster, TopicFactory, running
 from tests.harness.command import run_logeion
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 LIMIT_S = 30.0
 
 
@@ -155,7 +157,6 @@ def test_a_broker_that_cannot_start_says_why() -> None:
             pass
 
 
-@pytest.mark.second_tier
 def test_a_killed_test_takes_broker_and_proxy_along(tmp_path: Path) -> None:
     program = (
         "import sys, time, pathlib, logeion.testing\n"

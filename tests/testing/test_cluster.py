@@ -15,6 +15,8 @@ from tests.harness.polling import until
 from tests.testing.test_broker import left
 from tests.testing.test_plugin import run
 
+pytestmark = pytest.mark.second_tier
+
 pytest_plugins = ["pytester"]
 
 
@@ -108,7 +110,6 @@ def test_what_is_none_of_the_clusters_is_refused(logeion_cluster: Cluster) -> No
         logeion_cluster.actor("partition/nowhere-0", timeout_s=0.1)
 
 
-@pytest.mark.second_tier
 def test_a_cluster_for_unittest_leaves_no_file_and_no_process() -> None:
     with logeion.testing.cluster(2, {"topics.partitions": "2"}) as cluster:
         folder = cluster.folder
@@ -124,7 +125,6 @@ def test_a_cluster_for_unittest_leaves_no_file_and_no_process() -> None:
     assert not [pid for pid in pids if psutil.pid_exists(pid) and os.getpgid(pid) in pids]
 
 
-@pytest.mark.second_tier
 def test_a_cluster_of_one_node_is_restarted_where_it_was() -> None:
     with logeion.testing.cluster(1) as cluster:
         topic = cluster.topic()
@@ -141,7 +141,6 @@ def test_a_cluster_of_one_node_is_restarted_where_it_was() -> None:
         assert len(cluster.records(topic)) == 3
 
 
-@pytest.mark.second_tier
 def test_a_failure_brings_log_topics_and_actors_of_the_cluster(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """
@@ -165,7 +164,6 @@ def test_a_failure_brings_log_topics_and_actors_of_the_cluster(pytester: pytest.
     result.stdout.fnmatch_lines(["orders:", "*0* @ 0 None: b'a value to be seen'", "*partition/orders-0 *running*"])
 
 
-@pytest.mark.second_tier
 def test_each_worker_of_xdist_has_a_cluster_of_its_own(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(
         """

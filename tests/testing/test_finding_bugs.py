@@ -13,6 +13,8 @@ from logeion import streams
 from logeion.testing import kafka
 from logeion.testing.processors import delete_state, processors
 
+pytestmark = pytest.mark.second_tier
+
 
 def test_an_exact_count_sees_a_double(logeion_broker, logeion_topic):
     topic, check = logeion_topic(), logeion_broker.assert_produced

@@ -100,6 +100,7 @@ SUITE = """
 """
 
 
+@pytest.mark.second_tier
 def test_the_fixtures_under_pytest_asyncio(pytester: pytest.Pytester) -> None:
     pytester.makepyfile(SUITE.replace("{mark}", "asyncio"))
     run(pytester, "-p", "no:anyio").assert_outcomes(passed=6)
@@ -163,6 +164,7 @@ def test_a_failure_brings_log_topics_and_actors(pytester: pytest.Pytester, worke
     )
 
 
+@pytest.mark.second_tier
 def test_kafka_bootstrap_takes_the_kafka_that_the_environment_names(
     pytester: pytest.Pytester, kafka_bootstrap: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -13,6 +13,8 @@ from logeion.compat.kafka import KafkaConsumer
 from logeion.testing import Cluster, TopicFactory
 from tests.harness.polling import until
 
+pytestmark = pytest.mark.second_tier
+
 
 class Reading(threading.Thread):
     """A program that reads in a loop until its consumer is closed."""
@@ -61,7 +63,6 @@ def test_every_face_reads_on_when_the_whole_cluster_was_away(
             reading.end()
 
 
-@pytest.mark.second_tier
 def test_what_an_unclean_leader_has_instead_of_what_was_read_is_read_too(caplog: pytest.LogCaptureFixture) -> None:
     # Only the node that is killed may leave the ISR, not one that is held up.
     with logeion.testing.cluster(5, {"controller.session_ms": "3000", "replica.lag_time_max_ms": "600000"}) as cluster:

@@ -71,6 +71,7 @@ def test_of_two_brokers_that_start_together_one_gets_the_port(tmp_path, reserved
     second.stop()
 
 
+@pytest.mark.second_tier
 def test_a_broker_describes_the_settings_that_it_got_by_kafkas_names(logeion_client, reserved, monkeypatch, caplog):
     usual = {row.name: row.value for row in logeion_client.admin.broker_configs(1) if "logeion." not in row.name}
     assert [name for name in usual if not equivalent(name)] == []

@@ -110,6 +110,7 @@ def test_a_large_producer_snapshot_reaches_a_new_follower_in_parts(
     assert len(new.answer.snapshot) <= 100 and len(ProducerStates.decode_snapshot(found[0].snapshot)) == 20
 
 
+@pytest.mark.second_tier
 def test_the_manual_has_the_requests_of_a_day() -> None:
     assert requests.table() in (Path(__file__).parents[2] / "docs/operate/tiering.md").read_text()
 

@@ -141,6 +141,7 @@ def test_a_lost_abort_marker_stops_the_upload_until_gaps_are_allowed(rig: Rig, l
     assert aborts(rig) == [[(7, 0, 1)]]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("position", [7, 9, 15, 16, 70], ids=["offset", "length", "epoch", "magic", "record"])
 def test_a_damaged_segment_is_uploaded_only_after_its_repair(rig: Rig, leader: Host, position: int) -> None:
     written = leader.write(2, 12)
@@ -234,6 +235,7 @@ def test_a_cut_keeps_the_part_of_a_remote_segment_that_the_leader_has_deleted(ri
     assert rig.records() == part(old, 0, 6) | new
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize(("freed", "trimmed"), [(0, 0), (3, 0), (0, 12)])
 @pytest.mark.parametrize("segments", [2, 7])
 def test_records_that_are_written_after_a_reset_of_all_disks_replace_those_with_the_same_epochs(
@@ -286,6 +288,7 @@ def test_new_records_below_the_old_log_start_are_not_deleted(rig: Rig, leader: H
     assert (rig.records(), second.log.start_offset) == (new, 4)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(25))
 def test_after_unclean_elections_and_failed_requests_the_bucket_has_the_leaders_history(rig: Rig, seed: int) -> None:
     chance, first = random.Random(seed), Host(rig).become("leader")

@@ -124,6 +124,7 @@ def test_we_read_the_batches_of_aiokafka_and_kafka_python(codec: int) -> None:
 NAMES = st.text(max_size=20) | st.binary(max_size=20).map(lambda name: name.decode("utf-8", "surrogateescape"))
 
 
+@pytest.mark.second_tier
 @settings(max_examples=60, deadline=None, database=None)
 @given(
     st.lists(

@@ -127,6 +127,7 @@ def test_records_leave_as_they_are_and_arrive_as_views() -> None:
     assert records.obj is raw
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("slot", SLOTS, ids=slot_id)
 def test_every_proper_prefix_of_a_frame_is_refused(slot: tuple[int, int, str]) -> None:
     raw = frame(slot, full_message(message_class(slot), slot[1]))
@@ -136,6 +137,7 @@ def test_every_proper_prefix_of_a_frame_is_refused(slot: tuple[int, int, str]) -
             decode(slot, raw[:size])
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("slot", SLOTS, ids=slot_id)
 def test_bytes_after_a_response_are_refused_and_after_a_request_ignored(slot: tuple[int, int, str]) -> None:
     raw = frame(slot, full_message(message_class(slot), slot[1]))
@@ -202,6 +204,7 @@ def copied(value: Any) -> Any:
     return [copied(element) for element in value] if isinstance(value, list) else value
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("slot", [slot for slot in SLOTS if apis.APIS[slot[0]].flexible(slot[1])], ids=slot_id)
 def test_tagged_fields_nobody_knows_are_skipped(slot: tuple[int, int, str]) -> None:
     struct, version = message_class(slot), slot[1]

@@ -52,6 +52,7 @@ def test_one_byte_over_the_limit_is_refused_and_the_limit_itself_is_not(codec: i
             decompress(codec, packed, limit)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("codec", [GZIP, SNAPPY, LZ4, ZSTD])
 def test_a_bomb_costs_no_more_than_the_limit(codec: int) -> None:
     bomb = compress(codec, bytes(100_000_000))

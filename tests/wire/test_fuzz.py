@@ -4,6 +4,8 @@ import json
 from collections import Counter
 from pathlib import Path
 
+import pytest
+
 from . import fuzz
 from .samples import SLOTS
 
@@ -13,6 +15,7 @@ def test_seed_frames_are_valid() -> None:
     assert len(fuzz.seeds()) == 5 + len(SLOTS)
 
 
+@pytest.mark.second_tier
 def test_damaged_frames_raise_wire_errors_only() -> None:
     outcomes: Counter[str] = Counter()
     for block in range(20):

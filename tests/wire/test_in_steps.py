@@ -38,6 +38,7 @@ def outcome(api: apis.Api, decode: Callable[..., apis.Struct], *arguments: Any) 
         return type(error)
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("api", apis.APIS.values(), ids=lambda api: api.name)
 def test_both_codecs_agree_also_about_damaged_requests(api: apis.Api) -> None:
     chance = random.Random(api.key)

@@ -130,6 +130,7 @@ def damaged(data: bytes, body_at: int, chance: Random) -> bytes:
     return data[:at] + other + data[at + 1 :]
 
 
+@pytest.mark.second_tier
 @each_version
 def test_a_damaged_request_is_left_to_the_decoder_or_read_alike(key: int, version: int) -> None:
     chance, taken = Random(version), []
@@ -210,6 +211,7 @@ def any_response(key: int, version: int, chance: Random, *, usual: bool) -> Any:
     return response
 
 
+@pytest.mark.second_tier
 @each_version
 @pytest.mark.parametrize("usual", [True, False])
 def test_a_quick_writer_gives_the_bytes_of_the_encoder(key: int, version: int, usual: bool) -> None:

@@ -52,6 +52,7 @@ def test_both_sides_of_scram_say_what_the_rfc_says() -> None:
     assert converse(scram.SHA_256, "user", "pencil") == EXAMPLE
 
 
+@pytest.mark.second_tier
 @given(st.sampled_from(list(scram.HASHES)), texts, texts)
 def test_any_name_and_password_get_through(mechanism: str, user: str, password: str) -> None:
     converse(mechanism, user, password)

@@ -59,6 +59,7 @@ def test_the_parts_of_a_batch_have_all_its_records() -> None:
     assert max(map(len, found)) <= PAGE_ITEMS
 
 
+@pytest.mark.second_tier
 @given(st.lists(st.tuples(st.sampled_from([0, 5, 70_000]), st.sampled_from([0, 2**20])), min_size=1, max_size=3))
 def test_gzip_members_may_end_anywhere_in_a_piece(sizes: list[tuple[int, int]]) -> None:
     members = [random.Random(1).randbytes(noise) + bytes(zeros) for noise, zeros in sizes]

@@ -228,6 +228,7 @@ def test_the_next_look_is_never_far_and_never_in_the_past() -> None:
     assert machine.deadline(7.5) == 8.0
 
 
+@pytest.mark.second_tier
 def test_fencing_a_node_of_two_thousand_partitions_looks_at_each_of_them_once(world: World) -> None:
     for number in range(20):
         partitions = [

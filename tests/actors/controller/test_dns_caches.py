@@ -32,6 +32,7 @@ def world() -> World:
     return world
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("new_controller", [False, True])
 def test_the_leader_moves_back_after_a_minute(world: World, new_controller: bool) -> None:
     if new_controller:

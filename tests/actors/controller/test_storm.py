@@ -7,6 +7,7 @@ acknowledged: as long as somebody leads and the ISR is large enough, that may be
 from __future__ import annotations
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.stateful import RuleBasedStateMachine, precondition, rule
 
@@ -179,7 +180,7 @@ class Storm(RuleBasedStateMachine):
         assert all(state.leader == -1 or not state.adding for state in self.world.image.partitions())
 
 
-TestStorm = Storm.TestCase
+TestStorm = pytest.mark.second_tier(Storm.TestCase)
 TestStorm.settings = settings(
     max_examples=50, stateful_step_count=50, deadline=None, suppress_health_check=[HealthCheck.too_slow]
 )

@@ -175,6 +175,7 @@ def test_the_log_names_at_most_a_hundred_expired_groups_a_minute() -> None:
     assert len(lines) == 101 and "'g0'" in lines[0] and "not logged" in lines[99] and "'g300'" in lines[100]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(5))
 def test_a_replay_that_defers_batches_gives_the_same_groups(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(group_table, "NEW_GROUPS", 2)

@@ -105,6 +105,7 @@ def test_positions_are_told_a_page_at_a_time_with_the_members_of_each_group() ->
     assert finish(index.list_positions(ListPositions(after="zz"), 0)).groups == []
 
 
+@pytest.mark.second_tier
 def test_ten_thousand_groups_are_indexed_and_listed() -> None:
     records = [encode(position(f"group-{number}", number)) for number in range(10_000)]
     index = GroupIndex(GroupsSection())

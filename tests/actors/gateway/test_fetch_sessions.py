@@ -287,6 +287,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.second_tier
 @settings(max_examples=150, deadline=None, database=None)
 @given(steps)
 def test_who_reads_in_a_session_knows_what_he_would_know_without_one(

@@ -174,6 +174,7 @@ def contents(log: Log) -> dict[int, list[int]]:
     return found
 
 
+@pytest.mark.second_tier
 def test_every_batch_is_whole_though_lanes_are_cut_and_clients_leave(tmp_path: Path) -> None:
     async def run() -> None:
         node = Node(tmp_path)

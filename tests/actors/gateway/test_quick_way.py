@@ -188,6 +188,7 @@ def outcome(folder: Path, seed: int, quick: bool) -> tuple[list[bytes], list[byt
     return responses, logs, seen
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(4))
 def test_the_quick_way_and_the_general_way_give_the_same_responses_and_logs(tmp_path: Path, seed: int) -> None:
     responses, logs, seen = outcome(tmp_path / "q", seed, True)

@@ -261,6 +261,7 @@ def test_changes_whose_answer_died_with_the_controller_are_found_done() -> None:
     ]
 
 
+@pytest.mark.second_tier
 def test_one_request_cannot_keep_the_controller_busy_for_long() -> None:
     world = World()
     names = [str(number) for number in range(world.config.limits.partitions + 1)]

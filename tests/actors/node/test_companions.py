@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import hypothesis.strategies as st
+import pytest
 from hypothesis import settings
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
@@ -267,7 +268,7 @@ class Storm(RuleBasedStateMachine):
         assert {process.epoch for process in self.host.processes.values()} == {epoch}
 
 
-TestStorm = Storm.TestCase
+TestStorm = pytest.mark.second_tier(Storm.TestCase)
 TestStorm.settings = settings(max_examples=100, stateful_step_count=30, deadline=None)
 
 

@@ -167,6 +167,7 @@ class Model:
         assert self.offsets("finished") == list(range(len(self.jobs)))
 
 
+@pytest.mark.second_tier
 def test_the_machine_and_its_stored_progress_agree_with_a_model_of_each_record() -> None:
     seen: Counter[str] = Counter()
     weights = {

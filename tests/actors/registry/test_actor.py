@@ -17,6 +17,8 @@ from tests.harness.in_process import records, run, values
 from tests.harness.polling import until
 from tests.harness.registry import ANSWER_S, Rest, record, settled
 
+pytestmark = pytest.mark.second_tier
+
 ON = {"registry.port": "0"}
 
 
@@ -38,7 +40,6 @@ def test_the_fixture_serves_schemas_and_topics_and_survives_a_kill(
     assert settled(lambda: rest.ask("GET", f"/subjects/{topic}-value/versions/1")).body == added
 
 
-@pytest.mark.second_tier
 def test_a_node_without_the_setting_neither_imports_nor_runs_it(logeion_broker: Broker) -> None:
     program = (
         "import sys; from logeion.actors.tree.command import Config, preload; preload(Config());"
@@ -50,7 +51,6 @@ def test_a_node_without_the_setting_neither_imports_nor_runs_it(logeion_broker: 
         logeion_broker.registry_url()
 
 
-@pytest.mark.second_tier
 def test_the_topic_of_another_registry_is_taken_over() -> None:
     with broker(ON) as node, logeion.connect(node.bootstrap) as client:
         rest = Rest(node.registry_url())
@@ -86,7 +86,6 @@ def test_the_topic_of_another_registry_is_taken_over() -> None:
         assert "has 2 partitions" in refusal.body["message"]
 
 
-@pytest.mark.second_tier
 def test_a_back_up_has_the_schemas_and_the_highest_id(tmp_path: Path) -> None:
     with broker(ON) as old, broker(ON) as new:
         before, after = Rest(old.registry_url()), Rest(new.registry_url())

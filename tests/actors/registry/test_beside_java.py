@@ -28,6 +28,8 @@ from tests.actors.registry.test_rest import rest, subject  # noqa: F401
 from tests.harness.protos import message_class
 from tests.harness.registry import Rest, record
 
+pytestmark = pytest.mark.second_tier
+
 # ruff: noqa: F811
 
 NESTED = "message On { int32 watts = 1; } message Off { string why = 1; }"
@@ -76,7 +78,6 @@ def read_as_off(schema: Any, framed: bytes) -> Any:
     return codec.decoder(Source("PROTOBUF", schema.serialized()))(framed)
 
 
-@pytest.mark.second_tier
 def test_all_clients_agree_on_the_positions_behind_a_map(rest: Rest, subject: str) -> None:
     path = f"/subjects/{subject}"
     first = rest.ok("POST", f"{path}/versions", protobuf(FILE))
@@ -97,7 +98,6 @@ def test_all_clients_agree_on_the_positions_behind_a_map(rest: Rest, subject: st
     assert rest.ok("POST", path, protobuf(JAVAS)) == first
 
 
-@pytest.mark.second_tier
 def test_a_text_of_an_earlier_release_is_read_as_before(rest: Rest, subject: str) -> None:
     old, path = imported(rest, subject, EARLIER), f"/subjects/{subject}"
     ours = served(rest, old)
@@ -144,7 +144,6 @@ def test_an_ambiguous_path_is_read_rightly_or_with_a_warning(text: str, caplog: 
     assert all((0, 1) in FindNames(sources, {name}).run()[0] for name in ("Lamp.On", "Lamp.Off"))
 
 
-@pytest.mark.second_tier
 def test_consume_and_the_console_show_the_warning(rest: Rest, logeion_registry: Registry, logeion_topic: Any) -> None:
     topic = logeion_topic()
     start = prefix(imported(rest, topic.replace("-", "_"), FILE)["id"], (0, 1))
@@ -156,7 +155,6 @@ def test_consume_and_the_console_show_the_warning(rest: Rest, logeion_registry: 
     assert text == '{"why": ""}' and "may hold Lamp.On" in warning
 
 
-@pytest.mark.second_tier
 def test_protoc_takes_the_printed_text_and_its_class_finds_the_version(rest: Rest, subject: str) -> None:
     first = rest.register(subject, FILE, schemaType="PROTOBUF")
     codec = schema_codec(message_class("Lamp.Off", {"lamp.proto": first["schema"].partition(";")[2]}), "protobuf")

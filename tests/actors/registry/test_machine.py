@@ -272,6 +272,7 @@ _steps = st.one_of(
 )
 
 
+@pytest.mark.second_tier
 @settings(max_examples=80)
 @given(st.lists(_steps, min_size=15, max_size=40))
 def test_compaction_changes_nothing_and_no_id_is_given_twice(steps: list[Any]) -> None:

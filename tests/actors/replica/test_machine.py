@@ -515,6 +515,7 @@ def test_fast_double_failover_takes_rounds_and_converges() -> None:
     assert replica.records == leader.records
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(300))
 def test_whatever_they_had_they_agree_in_the_end(seed: int) -> None:
     rng = random.Random(seed)

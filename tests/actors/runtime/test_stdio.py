@@ -201,6 +201,7 @@ os._exit(opened)
 """
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("closed", ["", "0<&-", "1>&-", "2>&-", "0<&- 1>&- 2>&-"])
 def test_streams_may_be_closed_from_the_start(closed: str) -> None:
     """The next file that is opened must not get the number of one of them."""

@@ -29,6 +29,7 @@ from tests.log.world import DIRECTORY, TOPIC_ID, append, batch, open_log, record
 VALUES = {offset: b"value %03d" % offset for offset in range(30)}
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("crash", HOST_CRASHES, ids="-".join)
 @pytest.mark.parametrize("rolls", [False, True])
 @pytest.mark.parametrize("unsynced", [0, 1, 4])
@@ -138,6 +139,7 @@ def served(directory):
         log.close()
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("rebooted", [False, True])
 @pytest.mark.parametrize("failed", [False, True])
 @pytest.mark.parametrize("offset", [0, 8, 13, 14, 17, 27, 29])

@@ -133,6 +133,7 @@ def test_a_log_of_large_appends_does_not_join(world):
     assert links(world.disk) == []
 
 
+@pytest.mark.second_tier
 @inline_and_in_thread
 def test_a_full_journal_goes_once_all_its_logs_are_synced_also_idle_ones(world):
     busy, idle, never = joined(world, 3)
@@ -585,6 +586,7 @@ def test_enough_logs_wait_for_no_busy_neighbour(world, count):
     assert seen == [JOINED + (count == ENOUGH_LOGS)] and served[-1].ends[-1] == JOINED + 1
 
 
+@pytest.mark.second_tier
 @given(st.lists(st.sampled_from(["small", "other", "large", "sync", "cut", "roll"]), max_size=12))
 def test_the_last_append_in_memory_has_the_bytes_of_the_segment(steps):
     world = SyncWorld()

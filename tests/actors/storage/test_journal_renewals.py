@@ -153,6 +153,7 @@ def test_an_actor_ends_only_after_both_its_renewal_and_its_entry(world):
     assert drained == [True]
 
 
+@pytest.mark.second_tier
 @pytest.mark.parametrize("seed", range(12))
 def test_a_power_cut_loses_no_acknowledged_record_in_any_order_of_syncs(world, monkeypatch, seed):
     monkeypatch.setattr(journal, "STEP_BYTES", 256)
