@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import count
 from typing import Any
 
 import msgspec
@@ -136,6 +137,34 @@ def test_a_mark_from_a_wrong_clock_lets_no_input_overtake_another(ahead_ms: int,
         machine.arrived(name, Fetched(marks + backlog, 50, 0, True))
     work(machine, DAY)
     assert (seen, machine.late[0]) == ([10, 20, 30, 40], 0)
+
+
+@pytest.mark.parametrize("fetches", [[[10, YEAR, YEAR, 30]], [[YEAR, 10, YEAR, 30]], [[10, YEAR], [30]]], ids=str)
+@pytest.mark.parametrize("time", [None, lambda record: record.value], ids=["timestamp", "function"])
+def test_a_future_event_time_lets_no_input_overtake_another(fetches: list[list[int]], time: Any) -> None:
+    processor, seen, offsets = Processor("p"), [], count()
+    for topic in (IN, OUT):
+        processor.on(topic, time=time)(lambda record, task: seen.append(record.value))
+    machine = machine_of(processor)
+    for name, times in [("out", [20, 40]), *(("in", times) for times in fetches)]:
+        records = [RawRecord(next(offsets), 0 if time else at, b"a", b"%d" % at) for at in times]
+        machine.arrived(name, Fetched(records, records[-1].offset + 1, int(times in fetches[:-1]), True))
+        work(machine, DAY)
+    assert [at for at in seen if at != YEAR] == [10, 20, 30, 40]
+    assert len(seen) == next(offsets)
+
+
+def test_a_run_of_future_event_times_waits_for_a_table_and_is_decoded_at_most_twice() -> None:
+    processor, seen, decoded = Processor("p"), [], []
+    table = processor.table_of(OUT)
+    on_record = processor.on(IN, time=lambda record: decoded.append(record.offset) or YEAR)
+    on_record(lambda record, task: seen.append(table["a"]))
+    machine = machine_of(processor)
+    machine.arrived("out", Fetched([RawRecord(0, HOUR, b"a", b"7")], 1, 0, True))
+    machine.arrived("in", Fetched([RawRecord(offset, 0, b"a", b"1") for offset in range(250)], 250, 1, True))
+    work(machine, DAY)
+    assert seen == [7] * 250
+    assert len(decoded) <= 500
 
 
 def test_marks_count_once_they_have_been_a_little_ahead_for_a_minute() -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from contextlib import suppress
 from itertools import islice
 from typing import Any, NamedTuple
 
@@ -14,10 +15,11 @@ from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.wire.records import Record as RawRecord
 
 from ..processor import Source
+from ..state.rows import NEVER
 from ..state.stream_time import AHEAD_MS, MARK_HEADER, Mark, StreamTime
 from .keys import FIRST_CALLS
 
-# So many records behind one from a fast clock are searched for a true time.
+# This number of records behind one from a fast clock is searched for a true time.
 LOOK_AHEAD = 100
 
 
@@ -50,6 +52,7 @@ class Input:
         self.processed: int = 0  # since the last commit
         self.read: Read = read
         self._fetched_offset = offset
+        self._searched = (-1, NEVER)  # the offset at which the last search for a true time ended, and its result
 
     @property
     def offset(self) -> int:
@@ -73,7 +76,7 @@ class Input:
 
     def decode_head(self, stream_time: StreamTime, wall_ms: int) -> None:
         """Sets ``head``, ``time_ms`` and ``turn_ms``. Raises SchemaNeededError."""
-        raw, time = self.records[0], self.source.time
+        raw, time, previous_ms = self.records[0], self.source.time, self.time_ms
         self.time_ms = self.turn_ms = -1
         try:
             if raw.value is None and raw.headers and raw.headers[0][0] == MARK_HEADER:
@@ -85,13 +88,30 @@ class Input:
             self.time_ms = self.turn_ms = raw.timestamp if time is None else checked_timestamp(time(self.head))
             if self.source.read_ahead:
                 self.turn_ms = -1
-            elif self.time_ms > wall_ms + AHEAD_MS and time is None and not self.source.is_table:
+            elif self.time_ms > wall_ms + AHEAD_MS and not self.source.is_table:
                 # Else the other inputs would move the time past the backlog behind this record.
-                self.turn_ms = min([later.timestamp for later in islice(self.records, LOOK_AHEAD)])
+                self.turn_ms = min(self.time_ms, self._find_later_time(wall_ms + AHEAD_MS))
+                if self.lags and 0 <= previous_ms <= wall_ms + AHEAD_MS < self.turn_ms:
+                    self.turn_ms = previous_ms  # the backlog is not fetched yet
         except Exception as error:
             if isinstance(error, SchemaNeededError):
                 raise
             self.head = error
+
+    def _find_later_time(self, limit_ms: int) -> int:
+        """An event time from the records behind the head. It exceeds the limit only if all searched ones do."""
+        time = self.source.time
+        if time is None:
+            return min([later.timestamp for later in islice(self.records, LOOK_AHEAD)])
+        # The result is kept, so that a run of wrong times decodes each record only once more.
+        if self.records[0].offset >= self._searched[0]:
+            for later in islice(self.records, 1, LOOK_AHEAD):
+                self._searched = later.offset, NEVER
+                with suppress(Exception):  # a bad record fails in its own turn
+                    if (time_ms := checked_timestamp(time(self.read(self.where, later)))) <= limit_ms:
+                        self._searched = later.offset, time_ms
+                        break
+        return self._searched[1] if self.records[0].offset < self._searched[0] else NEVER
 
 
 def oldest(inputs: list[Input], stream_time: StreamTime, wall_ms: int) -> Input | None:
