@@ -91,6 +91,7 @@ class LimitsDescribed(Message, frozen=True, kw_only=True):
     """Node to Gateway: a sentence for each such limit."""
 
     warnings: list[str]
+    disk_full: bool = False
 
 
 AnyMonitorMessage = (

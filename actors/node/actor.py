@@ -472,7 +472,8 @@ class NodeShell(Shell):
         )
         of_workers = [text for answer in workers.values() for text in answer.warnings]
         of_node = list_security_warnings(self.config) + self._blocking_limits.warnings(self.loop.time())
-        return m.LimitsDescribed(warnings=of_node + certificates + of_workers)
+        disk_full = any(answer.disk_full for answer in workers.values())
+        return m.LimitsDescribed(warnings=of_node + certificates + of_workers, disk_full=disk_full)
 
     @handles(m.ErrorLogged)
     def _error_logged(self, lane: Lane, request: int, message: m.ErrorLogged) -> None:

@@ -31,7 +31,7 @@ def described(
 ) -> LogsDescribed:
     """The figures of the open logs. They are only read, so a paused actor has figures too."""
     if asked.warnings:
-        return LogsDescribed(logs=[], warnings=_collect_warnings(residents))
+        return LogsDescribed(logs=[], warnings=_collect_warnings(residents), disk_full=_check_room(residents)[0])
     if asked.clients:
         disk_full, exhausted = _check_room(residents)
         return LogsDescribed(logs=[], able=[] if exhausted else list(_able(residents, disk_full)), disk_full=disk_full)

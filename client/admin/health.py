@@ -38,6 +38,7 @@ class Health(msgspec.Struct, frozen=True):
     A cluster is healthy if its metadata quorum has a leader, no node is fenced or silent, and every partition has all
     of its replicas in sync and a leader that could take records. Replicas that a reassignment still adds do not count.
     No transaction may hang. ``unregistered`` are the voters that should be nodes too, and are not.
+    ``full_disks`` are the nodes that lead a partition, if only an internal one, and have no room for producers.
     ``losses`` are the losses of data that no operator has acknowledged. ``tiering`` are the nodes' problems with
     tiered storage, and ``mirrors`` those of mirrors. ``set_aside`` names records that are kept apart from their logs.
     They are no problem: an operator may want to keep them, and a loss is reported by itself.
@@ -66,6 +67,7 @@ class Health(msgspec.Struct, frozen=True):
     set_aside: tuple[str, ...] = ()
     sync_ms: tuple[tuple[int, float], ...] = ()
     warnings: tuple[str, ...] = ()
+    full_disks: tuple[int, ...] = ()
 
     @property
     def slow_disks(self) -> list[str]:
@@ -95,6 +97,11 @@ class Health(msgspec.Struct, frozen=True):
         ]
         found += [f"{_name(partition)} has no leader{self._awaited(partition)}" for partition in self.offline]
         found += map(str, self.stalled)
+        found += [
+            f"node {node} has a full disk (storage.reserve_bytes): delete records or topics, or enlarge the disk"
+            for node in self.full_disks
+            if all(stalled.state.leader != node for stalled in self.stalled)
+        ]
         found += [
             f"{_name(partition)} refuses acks=all: {_in_sync(partition)}"
             for partition in self.under_min_isr

@@ -112,6 +112,23 @@ class Clients:
             return record.offset()
 
 
+def test_a_full_node_that_leads_only_internal_topics_is_unhealthy(tmp_path: Path) -> None:
+    with small_disk(tmp_path / "data", "tmpfs") as disk, running_broker(tmp_path) as broker:
+        create_topic(broker.bootstrap, "logs", 1, 1)
+        clients = Clients(broker.bootstrap)
+        clients.send("logs", 1)
+        clients.read_and_commit("logs")
+        clients.admin.delete_topics(["logs"])["logs"].result(WAIT_S)
+        (disk / "other").write_bytes(bytes(shutil.disk_usage(disk).free - MIB))
+
+        def check_health() -> tuple[int, list[int], list[object]]:
+            result = run_logeion("cluster", "health", "-o", "json", "-b", broker.bootstrap)
+            found = json.loads(result.stdout)
+            return result.returncode, found["full_disks"], found["stalled"]
+
+        until(lambda: check_health() == (10, [1], []), WAIT_S, check_health)
+
+
 def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_path: Path) -> None:
     with small_disk(tmp_path / "data", "tmpfs") as disk, running_broker(tmp_path) as broker:
         create_topic(broker.bootstrap, "logs", 1, 1)

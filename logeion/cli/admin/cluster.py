@@ -171,6 +171,7 @@ def _health_object(found: Health) -> dict[str, Any]:
         "mirrors": list(found.mirrors),
         "set_aside": list(found.set_aside),
         "slow_disks": found.slow_disks,
+        "full_disks": list(found.full_disks),
         "warnings": list(found.warnings),
         "problems": found.problems,
     }

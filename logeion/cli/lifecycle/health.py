@@ -103,6 +103,7 @@ async def _with_tiering(cluster: Cluster, found: Health) -> Health:
         tiering=tuple(problem for answer in answers for problem in answer.problems),
         set_aside=tuple(text for answer in answers for text in answer.set_aside),
         warnings=tuple(text for answer in answers for text in answer.warnings),
+        full_disks=tuple(node for node, answer in zip(nodes, answers, strict=True) if answer.disk_full),
         sync_ms=tuple(
             (node, answer.sync_us / 1000) for node, answer in zip(nodes, answers, strict=True) if answer.sync_us
         ),

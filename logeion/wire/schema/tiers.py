@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from ..fields import Int16, Int32, Int64, String, Struct, Tagged
+from ..fields import Bool, Int16, Int32, Int64, String, Struct, Tagged
 
 
 class DescribeTiersRequest(Struct):
@@ -34,6 +34,7 @@ class DescribeTiersResponse(Struct):
     So is ``set_aside``, about records that are kept apart from their logs, in the store or on the node's disk.
     ``sync_us`` is how long producers have lately waited for an fsync on this node; 0 if that is not known.
     ``warnings`` are those of ``cluster health``, such as the limits that block clients.
+    ``disk_full``: the node leads a partition, and has no room for producers.
     """
 
     throttle_time_ms: Int32 = 0
@@ -44,3 +45,4 @@ class DescribeTiersResponse(Struct):
     set_aside: Annotated[list[String], Tagged(0)] = []
     sync_us: Annotated[Int64, Tagged(1)] = 0
     warnings: Annotated[list[String], Tagged(2)] = []
+    disk_full: Annotated[Bool, Tagged(3)] = False
