@@ -127,6 +127,8 @@ def test_a_full_node_that_leads_only_internal_topics_is_unhealthy(tmp_path: Path
             return result.returncode, found["full_disks"], found["stalled"]
 
         until(lambda: check_health() == (10, [1], []), WAIT_S, check_health)
+        overview = f"http://{broker.admin}/api/overview"
+        until(lambda: not httpx.get(overview, timeout=WAIT_S).json()["healthy"], WAIT_S, "the console agrees")
 
 
 def test_producers_leave_the_reserve_and_go_on_in_order_after_a_deletion(tmp_path: Path) -> None:

@@ -88,6 +88,7 @@ class ClusterApi:
         rows = [{"topic": name, "partition": number} for _, name, number in heapq.nsmallest(NAMED, stalled)]
         problems["stalled"] = {"total": len(stalled), "rows": rows}
         healthy = cluster["healthy"] and not stalled and all(node["state"] != "unreachable" for node in nodes)
+        healthy = healthy and not any(node["disk_full"] for node in nodes)
         cluster["has_queues"] = node_state.image.topic(QUEUES_TOPIC) is not None
         cluster["has_mirrors"] = figures and bool(node_state.image.mirrors)
         cluster["mirror_stops"] = stops_in(node_state.image) if figures else 0
