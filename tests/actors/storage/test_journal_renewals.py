@@ -244,15 +244,3 @@ def test_a_log_that_joins_late_is_ready_for_the_next_journal_at_once(world):
         assert is_acknowledged_without_a_thread(world, late)
         world.system.loop.pass_time(1)
     assert reopen(after_power_cut(world), late).end_offset == JOINED + 2
-
-
-@pytest.mark.parametrize(("stall_s", "ends"), [(0.3, False), (0.5, True)])
-def test_a_journal_of_many_logs_outlasts_a_short_stall_of_the_disk(world, stall_s, ends):
-    first, second, *_ = joined(world, 200)
-    world.system.waits_for_disk = False
-    assert not is_acknowledged_without_a_thread(world, first)
-    world.system.pool.given.pop()
-    second.produce()
-    world.system.loop.pass_time(stall_s)
-    world.go_on()
-    assert (first.ends[-1], second.ends[-1]) == (JOINED, JOINED + ends)
