@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import atexit
 import errno
-import gc
 import sys
 
 import click
@@ -81,9 +79,6 @@ def main(arguments: list[str] | None = None) -> None:
     130 Ctrl-C. If the reader of stdout has gone, the command exits with 0 and without a message.
     """
     set_up_streams()
-    if arguments is None:
-        # Python's search for garbage at the exit would take a fifth of a short command's time.
-        atexit.register(gc.freeze)
     try:
         code = cli.main(arguments, prog_name="logeion", standalone_mode=False)
         flush()
