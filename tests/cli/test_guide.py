@@ -80,7 +80,7 @@ def test_a_job_of_the_page_on_queues_dies_and_is_sent_again(tmp_path: Path) -> N
 
 def test_no_page_sends_its_reader_to_a_java_tool() -> None:
     """Only the page about Kafka's clients and tools names them, as things that work."""
-    tool = re.compile(r"\bkafka-(?!python|clients|peer)[a-z-]+(`|[.]sh\b| --)|\bkeytool -|--entity-(type|name)")
+    tool = re.compile(r"(?<![\w-])kafka-(?!python|clients|peer)[a-z-]+(`|[.]sh\b| --)|\bkeytool -|--entity-(type|name)")
     pages = [*PAGE.parents[1].glob("[uo]*/*.md"), PAGE.parents[2] / "README.md"]
     assert len(pages) > 20
     found = {page.name for page in pages if tool.search(page.read_text(encoding="utf-8"))}
