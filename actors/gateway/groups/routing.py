@@ -44,6 +44,8 @@ REMIND_S = 0.5
 # If many requests wait, each asks less often, so that Node has time for the starts.
 REMINDERS_PER_S = 500
 RETRY_S = 0.005
+# The pause after a failed dial.
+REDIAL_S = 0.05
 # How long a read that has timed out waits to learn that this node is not cut off.
 CONFIRM_S = 1.0
 # The most unanswered requests on one lane. Joins wait at the Coordinator until all members have joined, so the limit
@@ -142,10 +144,21 @@ class Groups(CoordinatorTopic):
             return None
 
     async def _dial(self, site: Site) -> Lane:
+        """Open the lane, or fail after a pause: Node keeps naming an actor until it learns that the actor has ended.
+
+        The waiting requests share the pause, so they keep their order. Node's news of the end cancels it.
+        """
+        try:
+            return await self._open_lane(site)
+        except (OSError, LaneError):
+            await asyncio.sleep(REDIAL_S)
+            raise
+
+    async def _open_lane(self, site: Site) -> Lane:
         """Not ``dial_leader``: a Coordinator may start many times in one leader epoch, so its incarnation counts."""
         lane = await self._cluster.system.dial(site.path)
         assert lane.peer is not None
-        if site.leaving or lane.peer.incarnation != site.incarnation:
+        if site.leaving or lane.closed or lane.peer.incarnation != site.incarnation:
             lane.close("not the coordinator that was dialled")
             raise LaneClosed("the coordinator has ended")
         lane.requests_max = PARKED_MAX
