@@ -23,7 +23,7 @@ def campaign(voter: Voter, now: float, out: Effects) -> None:
         return
     retry_at = now + voter.retry_timeout() + voter.slack(now)
     voter.role = PreCandidate({voter.me}, voter.own_vote(), retry_at, is_first_round=isinstance(voter.role, Follower))
-    _ask(voter, voter.term + 1, out, pre=True)
+    _ask(voter, voter.known_voters, voter.term + 1, out, pre=True)
 
 
 def take_over(voter: Voter, message: TakeOver, now: float, out: Effects) -> None:
@@ -87,7 +87,7 @@ def stand(voter: Voter, now: float, out: Effects, *, transfer: bool = False) -> 
     if voter.wins({voter.me}, voter.own_vote()):
         leader.begin(voter, now, out)
     else:
-        _ask(voter, voter.term, out, transfer=transfer)
+        _ask(voter, voter.known_voters, voter.term, out, transfer=transfer)
 
 
 def asked(voter: Voter, message: AskVote, now: float, out: Effects) -> None:
@@ -154,13 +154,13 @@ def answered(voter: Voter, message: VoteAnswered, now: float, out: Effects) -> N
     if not message.granted:
         return
     if isinstance(role, PreCandidate) and message.pre and message.asked == voter.term + 1:
-        if _counted(voter, role, message) and _may_go_on(voter, role, now) and not role.withdrawn:
+        if _counted(voter, role, message, out) and _may_go_on(voter, role, now) and not role.withdrawn:
             stand(voter, now, out)
     elif (
         isinstance(role, Candidate)
         and not message.pre
         and message.asked == voter.term
-        and _counted(voter, role, message)
+        and _counted(voter, role, message, out)
     ):
         leader.begin(voter, now, out)
 
@@ -177,10 +177,10 @@ def _may_go_on(voter: Voter, role: PreCandidate, now: float) -> bool:
     return now >= voter.gather_until or role.granted.issuperset(voter.log.voters)
 
 
-def _counted(voter: Voter, role: PreCandidate | Candidate, message: VoteAnswered) -> bool:
+def _counted(voter: Voter, role: PreCandidate | Candidate, message: VoteAnswered, out: Effects) -> bool:
     """Count this vote. Returns whether it wins the election."""
     log = voter.log
-    half_are_blank = 2 <= len(log.voters) <= 2 * len({message.voter, *role.blank} - {voter.me})
+    half_are_blank = bool(voter.peers) and len(log.voters) <= 2 * len({message.voter, *role.blank} - {voter.me})
     if message.blank and log.end and not _voters_ever(log).issuperset(message.voters):
         role.lacks_voter = True
     if message.blank and half_are_blank and role.lacks_voter:
@@ -191,7 +191,19 @@ def _counted(voter: Voter, role: PreCandidate | Candidate, message: VoteAnswered
     role.granted.add(message.voter)
     if message.blank:
         role.blank.add(message.voter)
+        if set(message.voters) != set(log.voters):
+            _ask_witnesses(voter, role, message, out)
+    if not role.granted.issuperset(role.witnesses):
+        return voter.is_majority(role.granted - role.blank)
     return voter.wins(role.granted, role.blank)
+
+
+def _ask_witnesses(voter: Voter, role: PreCandidate | Candidate, answer: VoteAnswered, out: Effects) -> None:
+    """Also ask a voter whose removal may be uncommitted. It may have committed entries together with the lost disk."""
+    log = voter.log
+    if voter.committed < log.voters_end and not role.witnesses:
+        role.witnesses = set(log.voters_before) - set(log.voters)
+        _ask(voter, role.witnesses, answer.asked, out, pre=answer.pre)
 
 
 def _voters_ever(log: RaftLog) -> set[VoterId]:
@@ -200,8 +212,10 @@ def _voters_ever(log: RaftLog) -> set[VoterId]:
     return found.union(*(entry.voters for entry in log.read(log.start, log.end) if entry.voters is not None))
 
 
-def _ask(voter: Voter, term: int, out: Effects, *, pre: bool = False, transfer: bool = False) -> None:
+def _ask(
+    voter: Voter, peers: set[VoterId], term: int, out: Effects, *, pre: bool = False, transfer: bool = False
+) -> None:
     log = voter.log
     question = AskVote(term=term, voter=voter.me, pre=pre, transfer=transfer, end=log.end, last_term=log.last_term)
-    for peer in sorted(voter.known_voters - {voter.me}):
+    for peer in sorted(peers - {voter.me}):
         send(out.after, peer, question)

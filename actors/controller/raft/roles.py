@@ -51,6 +51,8 @@ class PreCandidate(msgspec.Struct):
     retry_at: float
     # Whether a blank voter has named a voter that our log never had.
     lacks_voter: bool = False
+    # Removed voters that must agree too before blank votes count.
+    witnesses: set[VoterId] = set()
     is_first_round: bool = False
     withdrawn: bool = False
     """Whether this round is left to a voter with a lower id that asks at the same time. Both would win their pre-votes,
@@ -70,6 +72,8 @@ class Candidate(msgspec.Struct):
     retry_at: float
     # Whether a blank voter has named a voter that our log never had.
     lacks_voter: bool = False
+    # Removed voters that must agree too before blank votes count.
+    witnesses: set[VoterId] = set()
 
 
 class Progress(msgspec.Struct):

@@ -309,3 +309,35 @@ def test_two_empty_voters_do_not_elect_a_voter_that_has_missed_its_replacement(i
     for step in range(200):
         deliver(rafts, 2, Elapsed(), step / 100)
     assert isinstance(rafts[2].role, Leader) == (not informed)
+
+
+def is_elected(rafts: dict[int, Raft], candidate: int) -> bool:
+    for step in range(200):
+        deliver(rafts, candidate, Elapsed(), step / 100)
+    return isinstance(rafts[candidate].role, Leader)
+
+
+@pytest.mark.parametrize(("named", "elected"), [((1, 3, 4), False), ((2, 3), True)])
+def test_a_removed_voter_whose_log_names_only_an_empty_voter_heeds_that_voters_list(named, elected) -> None:
+    rafts = {
+        2: Raft(2, Stored(1, None, Snapshot(5, 1, (2, 3)), [Entry(5, 1, voters=(3,))]), SETTINGS, 2, 0.0),
+        3: Raft(3, Stored(0, None, Snapshot(0, 0, named), blank=True), SETTINGS, 3, 0.0),
+    }
+    is_elected(rafts, 2)  # a removed leader resigns at once, so the logs tell
+    assert (rafts[3].log.end > 0) == elected
+
+
+@pytest.mark.parametrize(
+    ("removed_term", "named", "elected"),
+    [(2, VOTERS, False), (1, VOTERS, True), (None, VOTERS, False), (None, (1, 3), True)],
+    ids=["newer log", "older log", "away", "away and no longer configured"],
+)
+def test_a_blank_vote_needs_the_voter_whose_removal_may_be_uncommitted(removed_term, named, elected) -> None:
+    rafts = {
+        1: Raft(1, Stored(1, None, Snapshot(5, 1, VOTERS), [Entry(5, 1, voters=(1, 3))]), SETTINGS, 1, 0.0),
+        3: Raft(3, Stored(0, None, Snapshot(0, 0, named), blank=True), SETTINGS, 3, 0.0),
+    }
+    if removed_term is not None:
+        entries = [Entry(5, 2)] if removed_term == 2 else []
+        rafts[2] = Raft(2, Stored(removed_term, None, Snapshot(5, 1, VOTERS), entries), SETTINGS, 2, 0.0)
+    assert is_elected(rafts, 1) == elected
