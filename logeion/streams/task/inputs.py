@@ -108,7 +108,8 @@ class Input:
             for later in islice(self.records, 1, LOOK_AHEAD):
                 self._searched = later.offset, NEVER
                 with suppress(Exception):  # a bad record fails in its own turn
-                    if (time_ms := checked_timestamp(time(self.read(self.where, later)))) <= limit_ms:
+                    decoded: Any = self.read(self.where, later)
+                    if (time_ms := checked_timestamp(time(decoded))) <= limit_ms:
                         self._searched = later.offset, time_ms
                         break
         return self._searched[1] if self.records[0].offset < self._searched[0] else NEVER
