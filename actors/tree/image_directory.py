@@ -4,17 +4,16 @@ from __future__ import annotations
 
 import contextlib
 import os
-import re
 from collections.abc import Mapping
 from pathlib import Path
 
+from logeion import host
 from logeion.volumes import KAFKA_DIRS, SUBFOLDER, read_log_dirs
 
 from .claim import META, NODES, TREE_LOCK
 
 # The Dockerfile's user.
 IMAGE_UID = 9092
-MOUNTS = Path("/proc/self/mounts")
 
 
 def choose_directory(named: str, volume: str) -> tuple[str, str]:
@@ -111,19 +110,11 @@ def _find_kafka_mounts(environment: Mapping[str, str], volume: str) -> dict[str,
 
 def _find_mount(directory: str) -> str | None:
     """The mount point of the volume that holds this directory. None if the container itself holds it."""
-    path, listed = Path(os.path.realpath(directory)), _read_mount_points()
+    # ``ismount`` misses a volume on the container's own file system, as with the storage driver vfs.
+    path, listed = Path(os.path.realpath(directory)), host.read_mount_points()
     mount = next(parent for parent in map(str, (path, *path.parents)) if parent in listed or os.path.ismount(parent))
     # An engine may give a container its own file systems at these paths.
     return None if mount in ("/", "/tmp", "/var/tmp", "/run", "/dev/shm") else mount
-
-
-def _read_mount_points() -> set[str]:
-    """``ismount`` misses a volume on the container's own file system, as with the storage driver vfs."""
-    try:
-        points = [line.split(b" ")[1] for line in MOUNTS.read_bytes().split(b"\n") if line]
-    except OSError:
-        return set()
-    return {os.fsdecode(re.sub(rb"\\([0-7]{3})", lambda code: bytes([int(code[1], 8)]), point)) for point in points}
 
 
 def _is_within(directory: str, parent: str) -> bool:

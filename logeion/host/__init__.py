@@ -49,6 +49,7 @@ __all__ = [
     "mark_port",
     "memory",
     "mount_id",
+    "read_mount_points",
     "new_flag",
     "notice_lost_peer",
     "parent_start",

@@ -33,12 +33,12 @@ def _folders(memberships: str, mounts: str) -> Iterator[Path]:
     ):
         for controllers, group in groups:
             here = not controllers if second else controllers.partition(",")[0] in options.split(",")
-            if here and Path(group).is_relative_to(_path(root)):
-                below = Path(group).relative_to(_path(root))
-                yield from (_path(point) / folder for folder in (below, *below.parents))
+            if here and Path(group).is_relative_to(unescape_path(root)):
+                below = Path(group).relative_to(unescape_path(root))
+                yield from (unescape_path(point) / folder for folder in (below, *below.parents))
 
 
-def _path(field: str) -> Path:
+def unescape_path(field: str) -> Path:
     """``mountinfo`` writes spaces and backslashes as octal numbers."""
     return Path(re.sub(r"\\([0-7]{3})", lambda found: chr(int(found[1], 8)), field))
 

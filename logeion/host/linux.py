@@ -520,6 +520,15 @@ def boot_id() -> str:
         return source.read().strip()
 
 
+def read_mount_points() -> set[str]:
+    """The mount points that this process sees, with bind mounts; empty if unknown."""
+    try:
+        lines = os.fsdecode(Path("/proc/self/mounts").read_bytes()).split("\n")
+    except OSError:
+        return set()
+    return {str(cgroups.unescape_path(line.split(" ")[1])) for line in lines if line}
+
+
 def mount_id(path: str) -> str:
     """An id that changes, within a boot, whenever this path's file system is mounted anew; empty if unknown.
 

@@ -515,6 +515,11 @@ def _boot_id() -> str:
     return str(uuid.uuid4())
 
 
+def read_mount_points() -> set[str]:
+    """No portable call lists the mount points."""
+    return set()
+
+
 def mount_id(path: str) -> str:
     """No portable call tells two mounts of a volume apart."""
     return ""

@@ -35,7 +35,7 @@ OWN = json.loads(re.findall(r"^CMD (.*)", DOCKERFILE, re.MULTILINE)[0])[1:]
 def volume(tmp_path, monkeypatch):
     monkeypatch.setenv(re.findall(r"^ENV (\w+)=", DOCKERFILE, re.MULTILINE)[0], str(tmp_path / "volume"))
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr(image_directory, "MOUNTS", tmp_path / "mounts")
+    monkeypatch.setattr(image_directory.host, "read_mount_points", set)
     monkeypatch.setattr(container, "PROPERTIES_FILES", ["server.properties"])
     # The examples' ports may be taken on this machine.
     monkeypatch.setattr(image_settings, "bind", lambda addresses, port, setting: bind(addresses, 0, setting=setting))
@@ -296,7 +296,7 @@ def test_a_volume_on_the_containers_file_system_is_used_and_a_later_serve_keeps_
 ):
     used = tmp_path / "my logs/logeion"
     monkeypatch.setenv("KAFKA_LOG_DIRS", str(used.parent))
-    image_directory.MOUNTS.write_text(f"/dev/a {tmp_path}/my\\040logs ext4 rw 0 0\n")
+    monkeypatch.setattr(image_directory.host, "read_mount_points", lambda: {str(used.parent)})
     assert start(OWN, writable=True).config.node.data_dir == str(used)
     monkeypatch.setattr(os, "access", lambda path, mode: path != ".")
     assert options.settings(options.Options(guarded=True)).config.node.data_dir == str(volume)

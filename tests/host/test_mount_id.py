@@ -5,6 +5,7 @@ from __future__ import annotations
 import subprocess
 import sys
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
@@ -39,3 +40,10 @@ def test_a_new_mount_of_a_device_changes_the_id_and_a_bind_mount_keeps_it(
 
 def test_an_unknown_mount_has_no_id(tmp_path: Path) -> None:
     assert linux.mount_id("/proc") == linux.mount_id(f"{tmp_path}/missing") == portable.mount_id(str(tmp_path)) == ""
+
+
+def test_mount_points_are_listed_with_their_spaces() -> None:
+    assert "/proc" in linux.read_mount_points()
+    with mock.patch.object(Path, "read_bytes", side_effect=[b"/dev/a /my\\040logs ext4 rw 0 0\n", PermissionError]):
+        assert linux.read_mount_points() == {"/my logs"}
+        assert linux.read_mount_points() == portable.read_mount_points() == set()

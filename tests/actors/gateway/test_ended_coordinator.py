@@ -52,8 +52,8 @@ def test_dials_pause_until_node_names_the_next_coordinator(listens: bool) -> Non
         world = LateNode(listens)
         requests = [m.ListGroups(after=str(number)) for number in range(5)]
         answers = asyncio.gather(*(world.groups.ask("g", request, m.GroupsListed, 1.0) for request in requests))
-        await asyncio.sleep(routing.REDIAL_S * 2.5)
-        assert world.dials == 3
+        await asyncio.wait([answers], timeout=routing.REDIAL_S * 2.5)
+        assert world.dials == 3 and not answers.done()
 
         world.listens, world.named, began = True, 2, waiting_clock.now()
         world.name_coordinator()
