@@ -74,7 +74,7 @@ PLANTS = {
         "self._slice(offset, max_bytes, end_segment, 1 << 40)",
     ),
     "does_not_apply_the_journal": Plant(
-        "power_all", ("logeion/log/restart/opening.py",), "redo.links_among(listed)", "[]"
+        "power_all", ("logeion/log/restart/opening.py",), "= redo.links_among(listed)", "= []"
     ),
     "never_fences_a_silent_host": Plant(
         "power_one", ("actors/controller/sessions.py",), "return gone + due", "return gone"
