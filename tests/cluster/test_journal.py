@@ -8,6 +8,7 @@ import signal
 import pytest
 
 import logeion
+from logeion.actors.storage.journal_syncs import MAX_AGE_S
 from logeion.actors.tree.worker import MANY
 from logeion.log.formats import checkpoints, names
 from tests.harness.broker import running_broker
@@ -49,7 +50,8 @@ def test_records_that_only_the_journal_has_are_served_by_another_number_of_worke
             for pid in before:
                 os.kill(pid, number)
         gone(before)
-        for link in links(broker):
+        old = set(links(broker))
+        for link in old:
             segment = link.with_name(names.stem(0) + names.LOG)
             os.truncate(segment, segment.read_bytes().index(b"value-8"))
             if rebooted:
@@ -61,7 +63,9 @@ def test_records_that_only_the_journal_has_are_served_by_another_number_of_worke
         broker.start()
         read = run_logeion("consume", "t", "-b", broker.bootstrap)
         assert sorted(read.stdout.split()) == sorted(f"value-{number}" for number in range(ROUNDS) for _ in range(4))
-        until(lambda: not links(broker), ANSWER_S, "the old journals are gone")
+        until(lambda: old.isdisjoint(links(broker)), ANSWER_S, "the old journals are gone")
+        # After a crash the logs join a new journal at once. Idle logs stay for at most two journals.
+        until(lambda: not links(broker), 2 * MAX_AGE_S + ANSWER_S, "the idle logs have left the new journal")
 
 
 @pytest.mark.parametrize("partitions", [PARTITIONS, MANY + 1])
