@@ -21,25 +21,26 @@ class Ownership:
 
     def __init__(self, directory: str) -> None:
         self._directory = directory
-        self._thread: int = ANY_THREAD
+        # The code for each batch saves the call of ``check`` while this is 0.
+        self.thread: int = ANY_THREAD
 
     def lend(self) -> None:
         """A disk job begins."""
-        self._thread = NO_THREAD
+        self.thread = NO_THREAD
 
     def run(self, work: Callable[[], object]) -> object:
         """Do the job's work in the calling thread."""
-        self._thread = get_ident()
+        self.thread = get_ident()
         try:
             return work()
         finally:
-            self._thread = NO_THREAD
+            self.thread = NO_THREAD
 
     def take_back(self) -> None:
         """The disk job has ended."""
-        self._thread = ANY_THREAD
+        self.thread = ANY_THREAD
 
     def check(self) -> None:
         """The caller is about to change the log, or to search its segments."""
-        if self._thread != ANY_THREAD and self._thread != get_ident():
+        if self.thread != ANY_THREAD and self.thread != get_ident():
             loop_guard.report_race(self._directory)

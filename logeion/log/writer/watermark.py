@@ -37,7 +37,8 @@ class Watermark:
 
     def advance(self, offset: int) -> bool:
         """See ``Log.advance_high_watermark``."""
-        self._segments.ownership.check()
+        if self._segments.ownership.thread:
+            self._segments.ownership.check()
         offset = min(offset, self._segments.end)
         if offset <= self.offset:
             return False

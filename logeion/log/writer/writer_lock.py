@@ -33,7 +33,8 @@ class WriterLock:
 
     def check_usable(self) -> None:
         """Open the log's files if it has rested. Raises the ``StorageError`` that fenced the log, or that of a file."""
-        self._segments.ownership.check()
+        if self._segments.ownership.thread:
+            self._segments.ownership.check()
         if self._durability.failed is not None:
             raise self._durability.failed
         self._used = True
