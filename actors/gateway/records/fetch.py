@@ -90,7 +90,6 @@ class FetchCall(WaitingFetch):
 
     __slots__ = (
         "_asked_quorum",
-        "_got_confirmation",
         "_listened",
         "_open_questions",
         "_task",
@@ -131,7 +130,6 @@ class FetchCall(WaitingFetch):
         self._listened = False
         self._open_questions = 0
         self._asked_quorum = False
-        self._got_confirmation = False
         self._task: asyncio.Task[None] | None = None
         exchange.on_closed = self._end
         visit.attend(self.wake)
@@ -171,7 +169,7 @@ class FetchCall(WaitingFetch):
         if final or not self._listened:
             self._listened = True
             self.partitions.sources.listen()
-        if cluster.confirmation.confirmed or self._got_confirmation:
+        if cluster.confirmation.is_fresh(self.began):
             leadership = CONFIRMED
         else:
             leadership = Leadership.LAPSED if cluster.confirmation.since(self.began) else UNCONFIRMED
@@ -196,11 +194,12 @@ class FetchCall(WaitingFetch):
         if to_ask:
             self._ask_leaders(to_ask)
         elif may_ask and (reading.beyond_end or reading.unconfirmed) and self._needs_quorum(reading):
-            self._ask_quorum(max((self.deadline_ms - cluster.now_ms()) / 1000, SHORTEST_CONFIRM_S), False)
+            timeout_s = max((self.deadline_ms - cluster.now_ms()) / 1000, SHORTEST_CONFIRM_S)
+            self._ask_quorum(timeout_s, False, self.began if reading.beyond_end else None)
         elif waits:
             self._park()
         elif reading.unconfirmed and not self._asked_quorum and cluster.confirmation.soon(self.began):
-            self._ask_quorum(PROMPT_S, reading.final)
+            self._ask_quorum(PROMPT_S, reading.final, None)
         else:
             if self.wait_lists:
                 self._unregister()
@@ -254,16 +253,14 @@ class FetchCall(WaitingFetch):
         if not self._open_questions:
             self.attempt()
 
-    def _ask_quorum(self, timeout_s: float, final: bool) -> None:
+    def _ask_quorum(self, timeout_s: float, final: bool, began: float | None) -> None:
         """Have it confirmed that this node leads, then try again. A call does that once at most."""
         self._asked_quorum = True
-        self._spawn(self._confirm(timeout_s, final))
+        self._spawn(self._confirm(timeout_s, final, began))
 
-    async def _confirm(self, timeout_s: float, final: bool) -> None:
-        # A slow confirmation has expired when it comes. It counts only for the attempt that has waited for it.
-        self._got_confirmation = await self.cluster.confirmation.confirm(timeout_s)
+    async def _confirm(self, timeout_s: float, final: bool, began: float | None) -> None:
+        await self.cluster.confirmation.confirm(timeout_s, began=began)
         self.attempt(final=final)
-        self._got_confirmation = False
 
     def _spawn(self, work: Coroutine[None, None, None]) -> None:
         self._task = spawn(self.cluster.loop, work)

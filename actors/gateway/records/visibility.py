@@ -35,8 +35,8 @@ class Leadership(Enum):
     """Whether the metadata quorum has confirmed that this node leads (``confirmation``)."""
 
     UNCONFIRMED = "no confirmation has held since the request came"
-    LAPSED = "a confirmation has held since the request came, but has run out"
-    CONFIRMED = "a confirmation holds, or has just come for this request"
+    LAPSED = "a confirmation has held since the request came, but was asked for earlier"
+    CONFIRMED = "a confirmation was asked for after the request came"
 
 
 class Action(Enum):

@@ -72,6 +72,10 @@ class Confirmation:
         """Whether a confirmation has held at some moment since ``began``."""
         return self._single_node or self._lease_end >= began
 
+    def is_fresh(self, began: float) -> bool:
+        """Whether a confirmation has come that was asked for after ``began``."""
+        return self._single_node or self._confirmed_at >= began
+
     def soon(self, began: float) -> bool:
         """Whether no confirmation has held since ``began``, but one is likely within ``PROMPT_S``."""
         if self.since(began):
