@@ -377,13 +377,17 @@ def test_an_unconfirmed_node_sends_records_but_tells_no_end(tmp_path: Path) -> N
         await gateway.watch(0, 1)
         await gateway.produce()
         confirmation = Mock(confirmed=False, since=lambda began: False, confirm=mock.AsyncMock(return_value=False))
-        confirmation.soon.return_value = True
+        confirmation.soon.return_value, confirmation.is_fresh.return_value = True, False
         gateway.state.cluster.confirmation = confirmation
         rows = await gateway.fetch({0: 0, 1: 0}).rows()
         assert [row.high_watermark for row in rows] == [1, -1] and rows[0].records == node.written()
         [beyond] = await gateway.fetch({0: 9}).rows()
         assert (beyond.error_code, beyond.high_watermark) == (0, -1)
         assert confirmation.confirm.await_count == 2, "once for each fetch"
+
+        confirmation.confirmed, confirmation.since = True, lambda began: True
+        [beyond] = await gateway.fetch({0: 9}).rows()
+        assert beyond.error_code == 0, "an earlier confirmation resets no reader"
 
     on_node(tmp_path, body, partitions=2)
 
