@@ -20,7 +20,7 @@ MINUTES ?= 10
 HOSTS ?= 0
 VOTERS ?= 0
 KILLS ?= 500
-# The benchmarks of the limits in docs/internals/acceptance.md.
+# The benchmarks of the limits in tests/acceptance.md.
 LIMITS ?= bench.limits bench.large_requests bench.large_work bench.neighbours bench.validation bench.registry bench.jobs \
 	bench.queues bench.streams bench.export bench.console bench.many_replicas bench.saturated bench.overload \
 	bench.old_logs bench.group_memory bench.idle_groups bench.queue_memory bench.micro.groups bench.micro.plugin \

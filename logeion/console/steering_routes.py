@@ -23,7 +23,7 @@ class _OneActor(msgspec.Struct):
 
 
 def steering_routes(steering: Steering) -> list[Route]:
-    """The routes; docs/operate/http-api.md describes them."""
+    """The routes; docs/reference/http-api.md describes them."""
 
     async def tree(call: Call) -> object:
         query = call.query(_TreeQuery)

@@ -1,7 +1,7 @@
 """All that only Linux has, or has in this form. ``portable.py`` has the same functions for other systems.
 
 Each function says here what it is for; its twin says only how it does the same without Linux. Where this Python,
-C library or kernel lacks a call, only the function that needs the call falls back (docs/internals/portability.md).
+C library or kernel lacks a call, only the function that needs the call falls back (tests/portability.md).
 """
 
 from __future__ import annotations

@@ -6,7 +6,8 @@ import re
 
 from tests.harness.tools import ROOT
 
-PAGES = {path.name: path.read_text(encoding="utf-8") for path in sorted((ROOT / "docs/operate").glob("*.md"))}
+PATHS = [*sorted(ROOT.glob("docs/operate/*.md")), ROOT / "docs/reference/http-api.md"]
+PAGES = {path.name: path.read_text(encoding="utf-8") for path in PATHS}
 
 
 def example(page: str, heading: str) -> str:

@@ -191,6 +191,6 @@ def test_the_manual_lists_every_file_that_asks_what_the_platform_has() -> None:
         r"(has|get)attr\((os|ssl|socket|signal|select|time|mmap|fcntl|asyncio|_libc),|sys\.(platform|version_info)"
         r"|os\.uname|except ImportError|ssl\.(HAS_|OPENSSL_)|errno\.(ENOSYS|ENOTSUP|EOPNOTSUPP|EAFNOSUPPORT)"
     )
-    page = (ROOT / "docs/internals/portability.md").read_text()
+    page = (ROOT / "tests/portability.md").read_text()
     assert asking and not {name for name in asking if name not in page}
     assert not [name for name in re.findall(r"`([\w/]+/\w+\.py)`", page) if not (ROOT / name).exists()]

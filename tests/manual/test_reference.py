@@ -230,11 +230,13 @@ def test_a_node_serves_exactly_these_metrics_with_these_types_and_labels(tmp_pat
 def test_the_check_names_changed_missing_and_surplus_pages_and_a_run_mends_them(tmp_path: Path) -> None:
     reference.main([], tmp_path)
     (tmp_path / "commands.md").write_text("changed")
+    (tmp_path / "http-api.md").write_text("by hand")
     (tmp_path / "metrics.md").rename(tmp_path / "surplus.md")
     with pytest.raises(SystemExit, match=r": commands\.md, metrics\.md, surplus\.md; run `make reference`"):
         reference.main(["--check"], tmp_path)
     reference.main([], tmp_path)
     reference.main(["--check"], tmp_path)
+    assert (tmp_path / "http-api.md").read_text() == "by hand"
 
 
 def test_a_star_import_of_the_admin_module_gives_the_types_and_errors_of_its_calls() -> None:

@@ -32,7 +32,7 @@ class SetupError(Exception):
 def call(*command: str | Path, cwd: Path = ROOT) -> str:
     """The output of a command that must succeed."""
     if not shutil.which(command[0]):
-        raise SetupError(f"{command[0]} is not installed; docs/internals/portability.md says what each part needs")
+        raise SetupError(f"{command[0]} is not installed; tests/portability.md says what each part needs")
     done = subprocess.run(command, cwd=cwd, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=900)
     if done.returncode:
         raise SetupError(f"{' '.join(map(str, command))} failed:\n{done.stdout}{done.stderr}")
