@@ -76,6 +76,15 @@ check: install ## lint, format, types, layers, house rules, links, documents, wh
 	$(PY) -m docs.tools.reference --check
 	$(PY) -m pytest -q tests/test_tidy.py
 
+.tools/eslint/.installed: $(wildcard .ci/eslint/*.*)
+	mkdir -p $(@D) && cp $^ $(@D)
+	cd $(@D) && npm ci --ignore-scripts --no-audit --no-fund --loglevel=error
+	@touch $@
+
+.PHONY: lint-js
+lint-js: .tools/eslint/.installed ## lint the console's JavaScript (needs npm)
+	.tools/eslint/node_modules/.bin/eslint --config .tools/eslint/config.mjs --max-warnings 0 logeion/console/static
+
 .PHONY: format
 format: install ## write what `make check` asks of the layout
 	$(BIN)/ruff check --fix-only --quiet .
