@@ -544,7 +544,8 @@ def _unexpected(what: str, cause: Exception) -> ClientError:
     """The error for an unexpected exception, whose traceback is logged."""
     log.error("%s: %r", what, cause, exc_info=cause)
     error = ClientError(
-        f"{what}: {cause!r}", "report this as a bug of the client, with the traceback in the program's log"
+        f"{what}: {cause!r}",
+        "report this with the traceback in the program's log: see 'Report a bug' in Logeion's CONTRIBUTING.md",
     )
     error.__cause__ = cause
     return error

@@ -73,7 +73,10 @@ def demo(lines: int | None, flush: str, kill: str) -> None:
     for line in report.lines():
         click.echo(line)
     if report.lost or report.doubled or report.misplaced:
-        raise CliError("records were lost, doubled or out of order", "please report this with the output above")
+        raise CliError(
+            "records were lost, doubled or out of order",
+            "please report this with the output above: see 'Report a bug' in CONTRIBUTING.md",
+        )
 
 
 @contextlib.contextmanager

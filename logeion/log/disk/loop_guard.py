@@ -19,6 +19,7 @@ T = TypeVar("T")
 
 WARNING = "a sync has blocked the event loop"
 RACE_WARNING = "a log was used beside its disk job"
+_PLEASE_REPORT = "please report this: see 'Report a bug' in CONTRIBUTING.md"
 
 # The threads that must not sync, and those that are within ``exempt``.
 _watched: set[int] = set()
@@ -34,7 +35,7 @@ def note_sync() -> None:
     """The calling thread is about to sync. Only the first such sync is reported."""
     if get_ident() in _watched and not is_exempt():
         _watched.discard(get_ident())
-        log.warning("%s in %s; no data is at risk, but please report this", WARNING, _name_callers())
+        log.warning("%s in %s; no data is at risk, but %s", WARNING, _name_callers(), _PLEASE_REPORT)
 
 
 def exempt(call: Callable[[], T]) -> T:
@@ -54,7 +55,7 @@ def is_exempt() -> bool:
 
 def report_race(directory: str) -> None:
     """The caller uses this log, although a disk job has it. Tests replace this function by one that raises."""
-    log.warning("%s: %s in %s; please report this", RACE_WARNING, directory, _name_callers())
+    log.warning("%s: %s in %s; %s", RACE_WARNING, directory, _name_callers(), _PLEASE_REPORT)
 
 
 def _name_callers() -> str:
