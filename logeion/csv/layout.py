@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
+from collections.abc import Iterable
 from itertools import pairwise
 from typing import NamedTuple
 
@@ -39,52 +40,85 @@ class Layout(NamedTuple):
 
 def find_layout(lines: list[str], last: bool, options: Options) -> Layout | None:
     """None if the lines have no cells. ``last``: they are the whole file. Raises CsvError."""
-    declared = re.match(r'"?sep=([^"\r\n])"?[,;]*\s*\Z', lines[0]) if lines else None
-    given = options.separator or (declared[1] if declared else None)
+    declared = _read_declared_separator(lines)
+    given = options.separator or declared
     if lines and not (given or options.columns or options.header_row) and _HTML.match(lines[0]):
         raise CsvError("the file is HTML or XML", "save it as CSV; if it is CSV, name its --separator")
     boxed = given in (None, "|") and _is_boxed(lines)
     quotes = not (boxed or options.no_quotes)
+    first_row = options.header_row or 1 + bool(declared)
     tables = {
-        separator: {
-            number: record
-            for number, record in enumerate(split(lines, separator, quotes, last), 1)
-            if record.cells and number not in options.skip_rows and number >= (options.header_row or 1 + bool(declared))
-            if not boxed or record.text.lstrip().startswith("|")
-        }
+        separator: _select_rows(split(lines, separator, quotes, last), first_row, options, boxed=boxed)
         for separator in ("|" if boxed else given or SEPARATORS)
     }
     separator = _separator(tables, options)
     if not (rows := tables[separator]):
         return None
-    if options.columns:
-        header, names = options.header_row or 0, list(options.columns)
-        names = ["", *names, ""] if boxed else names
-    else:
-        header = options.header_row or _header(rows, options)
-        if header not in rows:
-            raise CsvError(f"row {header} is empty", "--header-row takes the row with the names of the columns")
-        names = [" ".join(name.split()) if "\n" in name else name for name in rows[header].cells]
-        if len(names) == 1 and not given and "  " in names[0] and '"' not in rows[header].text:
-            raise CsvError(
-                f"row {header}: only spaces divide {shown(names[0])}",
-                "save the file with separators; if it has one column, add --separator ,",
-            )
+    header, names = _find_column_names(rows, options, boxed=boxed, separator_given=bool(given))
     below = [record.cells for number, record in rows.items() if number > header]
-    if not names[0] and below and all(cells[0] for cells in below):
-        names[0] = "column_1"  # the index of a data frame
+    if _has_unnamed_index(names, below):
+        names[0] = "column_1"
+    widths = _find_row_widths(names, below, boxed=boxed)
+    doubts = _list_doubts(rows, header, names, options, separator_given=bool(given))
+    return Layout(separator, quotes, boxed, header, names, widths, doubts)
+
+
+def _read_declared_separator(lines: list[str]) -> str | None:
+    """The separator that a first line such as ``sep=;`` names."""
+    declared = re.match(r'"?sep=([^"\r\n])"?[,;]*\s*\Z', lines[0]) if lines else None
+    return declared[1] if declared else None
+
+
+def _select_rows(records: Iterable[Record], first_row: int, options: Options, *, boxed: bool) -> Rows:
+    """The rows that may be the header or data."""
+    return {
+        number: record
+        for number, record in enumerate(records, 1)
+        if record.cells and number not in options.skip_rows and number >= first_row
+        if not boxed or record.text.lstrip().startswith("|")
+    }
+
+
+def _find_column_names(rows: Rows, options: Options, *, boxed: bool, separator_given: bool) -> tuple[int, list[str]]:
+    """The number of the header's row, or 0, and the names of the columns. Raises CsvError."""
+    if options.columns:
+        return options.header_row or 0, ["", *options.columns, ""] if boxed else list(options.columns)
+    header = options.header_row or _header(rows, options)
+    if header not in rows:
+        raise CsvError(f"row {header} is empty", "--header-row takes the row with the names of the columns")
+    names = [" ".join(name.split()) if "\n" in name else name for name in rows[header].cells]
+    if len(names) == 1 and not separator_given and "  " in names[0] and '"' not in rows[header].text:
+        raise CsvError(
+            f"row {header}: only spaces divide {shown(names[0])}",
+            "save the file with separators; if it has one column, add --separator ,",
+        )
+    return header, names
+
+
+def _has_unnamed_index(names: list[str], below: list[list[str]]) -> bool:
+    """Whether the first column has no name but a value in each row, like the index of a data frame."""
+    return not names[0] and bool(below) and all(cells[0] for cells in below)
+
+
+def _find_row_widths(names: list[str], below: list[list[str]], *, boxed: bool) -> set[int]:
+    """How many cells a row may have."""
     # Some programs end each row with a separator, but not the header; or the other way round.
     named = max(column for column, name in enumerate(names, 1) if name or column == 1)
     usual = Counter(map(len, below)).most_common(1)[0][0] if below else 0
     trailing = usual >= named and not boxed and (usual < len(names) or all(not any(c[named:]) for c in below))
+    return {len(names), usual} if trailing else {len(names)}
+
+
+def _list_doubts(rows: Rows, header: int, names: list[str], options: Options, *, separator_given: bool) -> list[str]:
+    """Notes on a guessed separator or header that may be wrong."""
     doubts = []
-    for rare in _RARE_SEPARATORS if len(names) == 1 and not given else ():
+    for rare in _RARE_SEPARATORS if len(names) == 1 and not separator_given else ():
         if all(rare in record.text for record in rows.values()):
             doubts.append(f"read as one column; if {rare!r} divides the cells, name it as the --separator")
     guessed = not (options.columns or options.header_row or _has_wanted(rows[header], options))
     if guessed and (later := _later_header(rows, header)) is not None:
         doubts.append(f"row {header} is read as the header; if row {later} is the header, add --header-row {later}")
-    return Layout(separator, quotes, boxed, header, names, {len(names), usual} if trailing else {len(names)}, doubts)
+    return doubts
 
 
 def _is_boxed(lines: list[str]) -> bool:

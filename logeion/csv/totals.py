@@ -7,6 +7,7 @@ import re
 from collections import deque
 from collections.abc import Collection
 from enum import Enum, auto
+from typing import NamedTuple
 
 from .layout import FIGURE
 
@@ -32,6 +33,18 @@ class Verdict(Enum):
     TOTAL = auto()
     UNEQUAL = auto()  # has only a label and figures, but these are not the sums
     DOUBTFUL = auto()  # counts as data
+
+
+class _LabelledRow(NamedTuple):
+    """A row with figures and the label of a total."""
+
+    label: str
+    label_column: int
+    others: dict[int, str]  # the other cells of the named columns, by column
+    figures: dict[int, str]  # those of them that are figures
+    label_is_first: bool  # only empty cells are before the label
+    label_is_bare: bool  # the label has no further words
+    has_gaps: bool  # a cell is empty in a column that the data always fills
 
 
 def may_have_label(text: str) -> bool:
@@ -79,40 +92,69 @@ class Totals:
 
     def judge(self, cells: list[str]) -> tuple[Verdict, str] | None:
         """The verdict and the label. None if nothing points to a total."""
+        if (row := self._parse_labelled_row(cells)) is None:
+            return None
+        all_figures = len(row.figures) == len(row.others)
+        if row.label_is_first and row.label_is_bare and (all_figures or not all(row.others.values())):
+            return self._judge_by_label(row), row.label
+        verdict = self._judge_by_sums(row)
+        return None if verdict is None else (verdict, row.label)
+
+    def _parse_labelled_row(self, cells: list[str]) -> _LabelledRow | None:
+        """None if the row has no label or no figure."""
         if (label := next(filter(is_label, cells), None)) is None:
             return None
         others = {at: cell for at, cell in enumerate(cells) if cell != label and at not in self._unnamed}
         figures = {at: cell for at, cell in others.items() if FIGURE.fullmatch(cell)}
         if not figures:
             return None
-        first, bare = label == next(filter(None, cells)), bool(_LABEL.fullmatch(label))
-        gaps = any(not cell and at not in self._sparse for at, cell in others.items())
-        if first and bare and (len(figures) == len(others) or not all(others.values())):
-            summed = any(":" not in cell and (at, mark) in self._sums for at, cell in figures.items() for mark in ".,")
-            unknown = not (self.complete and summed)
-            # The rows above may be rounded.
-            if unknown or gaps or label.lower() not in ("total", "sum") or self._matches(figures, 0.02):
-                return Verdict.TOTAL, label
-            return Verdict.UNEQUAL, label
-        starred = label[0] == "*"
-        matches = self._matches(figures, 1e-9)
-        every = len(matches) == len(figures) and any(value for _, value in matches)
+        return _LabelledRow(
+            label=label,
+            label_column=cells.index(label),
+            others=others,
+            figures=figures,
+            label_is_first=label == next(filter(None, cells)),
+            label_is_bare=bool(_LABEL.fullmatch(label)),
+            has_gaps=any(not cell and at not in self._sparse for at, cell in others.items()),
+        )
+
+    def _judge_by_label(self, row: _LabelledRow) -> Verdict:
+        """A row that clearly looks like a total is one, unless the known sums contradict it."""
+        summed = any(":" not in cell and (at, mark) in self._sums for at, cell in row.figures.items() for mark in ".,")
+        unknown = not (self.complete and summed)
+        # The rows above may be rounded.
+        if unknown or row.has_gaps or row.label.lower() not in ("total", "sum") or self._matches(row.figures, 0.02):
+            return Verdict.TOTAL
+        return Verdict.UNEQUAL
+
+    def _judge_by_sums(self, row: _LabelledRow) -> Verdict | None:
+        """A row that may be data needs more evidence than its label."""
+        matches = self._matches(row.figures, 1e-9)
+        all_match = len(matches) == len(row.figures) and any(value for _, value in matches)
         telling = any(rows > 1 and abs(value) >= _TELLING for rows, value in matches)
-        texts = {_IN_LABEL.sub("", label).strip(), *(cell for at, cell in others.items() if at not in figures)}
-        repeats = texts <= {"", *self._previous}  # such as the group's name, and the currency
         if self._expected:
-            # Figures before the label may be positions, of which 30 is the sum of 10 and 20.
-            near = bool(self._matches({at: cell for at, cell in figures.items() if at > cells.index(label)}, 0.02))
-            total = (first or not starred) and (
-                (every and (gaps or repeats or telling))
-                or (gaps and repeats and (near or starred))
-                or (near and telling and (bare or gaps))
-            )
+            total = self._is_expected_total(row, all_match=all_match, telling=telling)
         else:
-            total = first and every and telling and (gaps or repeats)
+            total = row.label_is_first and all_match and telling and (row.has_gaps or self._repeats_previous_texts(row))
         if total:
-            return Verdict.TOTAL, label
-        return (Verdict.DOUBTFUL, label) if first or bare or gaps or telling else None
+            return Verdict.TOTAL
+        return Verdict.DOUBTFUL if row.label_is_first or row.label_is_bare or row.has_gaps or telling else None
+
+    def _is_expected_total(self, row: _LabelledRow, *, all_match: bool, telling: bool) -> bool:
+        """The rule for a file that is known to have totals. ``telling``: a figure equals a sum, hardly by chance."""
+        starred, repeats = row.label[0] == "*", self._repeats_previous_texts(row)
+        # Figures before the label may be positions, of which 30 is the sum of 10 and 20.
+        near = bool(self._matches({at: cell for at, cell in row.figures.items() if at > row.label_column}, 0.02))
+        return (row.label_is_first or not starred) and (
+            (all_match and (row.has_gaps or repeats or telling))
+            or (row.has_gaps and repeats and (near or starred))
+            or (near and telling and (row.label_is_bare or row.has_gaps))
+        )
+
+    def _repeats_previous_texts(self, row: _LabelledRow) -> bool:
+        """Whether the last row of data has all texts of this row, such as the group's name and the currency."""
+        texts = {cell for at, cell in row.others.items() if at not in row.figures}
+        return {_IN_LABEL.sub("", row.label).strip(), *texts} <= {"", *self._previous}
 
     def _matches(self, figures: dict[int, str], tolerance: float) -> list[tuple[int, float]]:
         """For each figure that is a sum of the rows above: the number of these rows, and the figure."""
