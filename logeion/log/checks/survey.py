@@ -54,6 +54,10 @@ class Hole(NamedTuple):
         return f"{names.stem(self.segment)}{names.LOG} at byte {self.position}, offset {self.start}: {self.what}"
 
 
+def _select_base_offsets(parts: list[names.SegmentName], kind: str, state: str = "") -> list[int]:
+    return [part.base for part in parts if part[1:] == (kind, state)]
+
+
 class Survey:
     """The log has had all offsets from ``start`` to ``certain``. All methods raise ``StorageError``.
 
@@ -72,9 +76,9 @@ class Survey:
         point = store.decoded(names.RECOVERY_POINT, checkpoints.decode_recovery_point)
         self.sizes: dict[str, int] = {entry.name: entry.size for entry in store.list()}
         parts = [name for name in map(names.parse, self.sizes) if name is not None]
-        self.swaps: list[int] = [part.base for part in parts if part[1:] == (names.LOG, names.SWAP)]
-        self.snapshots: list[int] = [part.base for part in parts if part[1:] == (names.SNAPSHOT, "")]
-        bases = [part.base for part in parts if part[1:] == (names.LOG, "")]
+        self.swaps: list[int] = _select_base_offsets(parts, names.LOG, names.SWAP)
+        self.snapshots: list[int] = _select_base_offsets(parts, names.SNAPSHOT)
+        bases = _select_base_offsets(parts, names.LOG)
         lost_cache = store.has_lost_cache(point)
         # Whether the log was in use when the host crashed or its volume was lost, and has not been opened since.
         self.crashed: bool = lost_cache and names.CLEAN_SHUTDOWN not in self.sizes
@@ -82,36 +86,53 @@ class Survey:
         self.indexed: checkpoints.Indexed | None = point.indexed if point else None
         self.committed: int = self.state.high_watermark if self.state else 0
         self.certain: int = max(saved_end, self.recovery_point if lost_cache else self.committed)
-        deleted = store.decoded(names.LOG_START, checkpoints.decode_offset)
-        stated = self.state.log_start if self.state else 0
-        self.start: int = max(deleted or 0, stated)
+        start, start_wrong = self._read_log_start()
+        self.start: int = start
         # Whether the checkpoint of the log start, which has no CRC, contradicts the state file.
-        self.start_wrong: bool = names.LOG_START in self.sizes and self.state is not None
-        self.start_wrong &= deleted is None or deleted > stated
+        self.start_wrong: bool = start_wrong
         self.epochs: EpochCache | None = store.decoded(names.EPOCHS, EpochCache.decode, 1 << 24)
-        starts = tier_file.starts(self.tier, self.state)
-        if starts is None and self.state is None and bases and names.TIER in self.sizes:
-            starts = 0, bases[0]  # as recovery does
+        starts = self._find_tiered_starts(bases)
         self.tiered: bool = starts is not None
         if starts is not None:
-            self.start = max(starts)
-            bases = [base for base in bases if base >= starts[1]]
-            if self.tier is not None and self.tier.resetting:
-                bases, self.epochs, self.start_wrong = [], EpochCache(self.tier.epochs), False
-                self.certain = self.committed = self.start
+            bases = self._apply_tier_state(starts, bases)
         elif bases and self.state is None:
-            # A power cut can take the state file. The first leader epoch then tells where the log began.
-            began = bases[0]
-            if self.epochs and self.epochs.entries and (point or saved_end):
-                began = min(self.epochs.entries[0][1], began)
-            elif self.recovery_point > began and config.flush == "ack":
-                began = 0  # the epochs were synced before the recovery point, so no power cut has taken them
-            self.start = max(self.start, began)
+            self.start = max(self.start, self._infer_log_start(bases[0], was_synced=bool(point or saved_end)))
         self.log_start: int = self.start if starts is None else starts[0]
         self.bases: list[int] = bases[max(bisect_right(bases, self.start) - 1, 0) :]
         self.gaps_end: int = gaps.end(store, compact=config.compact)
         # Whether batches have shown that the file of the leader epochs is wrong.
         self.epochs_wrong: bool = self.epochs is None and names.EPOCHS in self.sizes
+
+    def _read_log_start(self) -> tuple[int, bool]:
+        """The log start by its checkpoint and the state file, and whether the two contradict each other."""
+        deleted = self.store.decoded(names.LOG_START, checkpoints.decode_offset)
+        stated = self.state.log_start if self.state else 0
+        has_both = names.LOG_START in self.sizes and self.state is not None
+        return max(deleted or 0, stated), has_both and (deleted is None or deleted > stated)
+
+    def _find_tiered_starts(self, bases: list[int]) -> tuple[int, int] | None:
+        """The log start and the local start; None if the log is not tiered."""
+        starts = tier_file.starts(self.tier, self.state)
+        if starts is None and self.state is None and bases and names.TIER in self.sizes:
+            return 0, bases[0]  # as recovery does
+        return starts
+
+    def _apply_tier_state(self, starts: tuple[int, int], bases: list[int]) -> list[int]:
+        """Limits the survey to the local part of a tiered log. Returns its segments: none during a reset."""
+        self.start = max(starts)
+        if self.tier is not None and self.tier.resetting:
+            self.epochs, self.start_wrong = EpochCache(self.tier.epochs), False
+            self.certain = self.committed = self.start
+            return []
+        return [base for base in bases if base >= starts[1]]
+
+    def _infer_log_start(self, first_base: int, *, was_synced: bool) -> int:
+        """A power cut can take the state file. The first leader epoch then tells where the log began."""
+        if self.epochs and self.epochs.entries and was_synced:
+            return min(self.epochs.entries[0][1], first_base)
+        if self.recovery_point > first_base and self.config.flush == "ack":
+            return 0  # the epochs were synced before the recovery point, so no power cut has taken them
+        return first_base
 
     def epoch_at(self, offset: int) -> int:
         """The leader epoch that the file names for this offset; -1 if it names none."""
