@@ -49,6 +49,35 @@ async def rebuild(remote: RemoteLog, source: Source, now_ms: int, start: int = 0
     """The newest leader's history, without the records below ``start``. Raises ``StoreError`` and ``GapError``."""
     listing = {found.key.removeprefix(remote.prefix): found async for found in walk(remote.store, remote.prefix)}
     stems = {name: stem for name in listing if (stem := names.parse(name))}
+    segments, asides, warnings = await _read_segments_and_asides(remote, stems, listing)
+    given_up = {stem for stem in set(stems.values()) if await _is_set_aside(remote, stem, asides)}
+    chain = _chain([segment for segment in segments if segment.stem not in given_up], start)
+    chunk_stems = [stem for name, stem in stems.items() if name.endswith(names.CHUNK) and stem not in given_up]
+    _check_no_gap(remote, chain, chunk_stems, given_up, start)
+    generation, epoch = max((stem.writer for stem in stems.values()), default=(0, 0))
+    spans = [segment.span for segment in chain]
+    chunks = [chunk for segment in chain for chunk in segment.chunks]
+    if chunks and (last := (await _headers(remote, chunks[-1]))[-1]).count:
+        spans[-1] = replace(spans[-1], last_crc=last.crc)
+    manifest = Manifest(
+        source=source,
+        generation=generation,
+        epoch=epoch,
+        written_ms=now_ms,
+        log_start=_choose_log_start(chain, asides, start),
+        epochs=await _epochs(remote, chunks),
+        spans=spans,
+        set_aside=[aside for aside, _ in asides],
+    )
+    if any(stem.end > manifest.remote_end for stem in chunk_stems):
+        warnings.append(f"chunks above offset {manifest.remote_end} are left out, as those of an unfinished upload")
+    return Rebuilt(manifest, warnings)
+
+
+async def _read_segments_and_asides(
+    remote: RemoteLog, stems: dict[str, Stem], listing: dict[str, Listed]
+) -> tuple[list[_Segment], list[tuple[SetAside, Manifest]], list[str]]:
+    """The whole segments, the set-aside ranges, and a warning for each upload that is incomplete or damaged."""
     warnings: list[str] = []
     segments: list[_Segment] = []
     asides: list[tuple[SetAside, Manifest]] = []
@@ -61,11 +90,15 @@ async def rebuild(remote: RemoteLog, source: Source, now_ms: int, start: int = 0
                 asides.append((SetAside(stem.start, stem.end, cut.size, cut.writer, ref), cut))
         except (MissingObjectError, DamagedObjectError) as error:
             warnings.append(f"offsets {stem.start} to {stem.end - 1} of one upload are left out: {error}")
-    given_up = {stem for stem in set(stems.values()) if await _is_set_aside(remote, stem, asides)}
-    chain = _chain([segment for segment in segments if segment.stem not in given_up], start)
-    others = [stem for name, stem in stems.items() if name.endswith(names.CHUNK) and stem not in given_up]
-    first = chain[0].stem.start if chain else max((stem.end for stem in others), default=start)
-    if older := [stem.start for stem in others if start < stem.end <= first]:
+    return segments, asides, warnings
+
+
+def _check_no_gap(
+    remote: RemoteLog, chain: list[_Segment], chunk_stems: list[Stem], given_up: set[Stem], start: int
+) -> None:
+    """Raises ``GapError`` if the manifest would drop records between ``start`` and the chain's first segment."""
+    first = chain[0].stem.start if chain else max((stem.end for stem in chunk_stems), default=start)
+    if older := [stem.start for stem in chunk_stems if start < stem.end <= first]:
         raise GapError(
             f"{remote.prefix} has chunks from offset {min(older)} on, but no whole segment that ends at {first}", first
         )
@@ -76,26 +109,12 @@ async def rebuild(remote: RemoteLog, source: Source, now_ms: int, start: int = 0
             "A rebuilt manifest has them only as set aside",
             first,
         )
-    generation, epoch = max((stem.writer for stem in stems.values()), default=(0, 0))
-    spans, log_start = [segment.span for segment in chain], max(first, start) if chain else start
-    if not chain and asides:
-        log_start = max(start, min(aside.start for aside, _ in asides))
-    chunks = [chunk for segment in chain for chunk in segment.chunks]
-    if chunks and (last := (await _headers(remote, chunks[-1]))[-1]).count:
-        spans[-1] = replace(spans[-1], last_crc=last.crc)
-    manifest = Manifest(
-        source=source,
-        generation=generation,
-        epoch=epoch,
-        written_ms=now_ms,
-        log_start=log_start,
-        epochs=await _epochs(remote, chunks),
-        spans=spans,
-        set_aside=[aside for aside, _ in asides],
-    )
-    if any(stem.end > manifest.remote_end for stem in others):
-        warnings.append(f"chunks above offset {manifest.remote_end} are left out, as those of an unfinished upload")
-    return Rebuilt(manifest, warnings)
+
+
+def _choose_log_start(chain: list[_Segment], asides: list[tuple[SetAside, Manifest]], start: int) -> int:
+    """The first offset of the chain, or else of the set-aside records. It is never below ``start``."""
+    first = chain[0].stem.start if chain else min((aside.start for aside, _ in asides), default=start)
+    return max(first, start)
 
 
 async def _read(remote: RemoteLog, name: str, kind: type[objects.T]) -> tuple[objects.T, Ref]:
