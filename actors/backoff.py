@@ -4,7 +4,7 @@ from __future__ import annotations
 
 
 def pause_s(failures: int, first_s: float, longest_s: float, growth: float = 2.0) -> float:
-    """The pause after so many failures in a row: ``first_s`` after one, then ``growth`` times as long each time."""
+    """The pause after ``failures`` in a row: ``first_s`` after one, then ``growth`` times as long each time."""
     # The exponent is limited, because a float overflows after some thousand failures.
     return min(first_s * growth ** min(failures - 1, 64), longest_s)
 

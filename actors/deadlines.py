@@ -8,7 +8,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-# Notes that are dropped keep their entries in the heap, until there are so many more entries than notes.
+# Dropped notes keep their entries in the heap. This is the maximum number of such surplus entries.
 SLACK = 1_024
 
 

@@ -27,8 +27,8 @@ class Rule:
     first_s: float = 0.1
     longest_s: float = 5.0
     exits_max: int | None = None
-    # Only Node knows whether a child has served. It gives up after so many starts in a row that did not, and then
-    # tries again each ``offline_s``.
+    # Only Node knows whether a child has served.
+    # It gives up after ``failed_starts_max`` starts in a row that did not, and then tries again each ``offline_s``.
     failed_starts_max: int | None = None
     offline_s: float = 0.0
     # What happens when the supervisor gives up, or why it never does.

@@ -136,7 +136,7 @@ def one_round(cluster: Trio, load: Load, seconds: float, authority: Path, disk: 
 
 
 class Rivals:
-    """Running systems of so many nodes. They end with ``stack``. With ``sync_ms`` each has a cloud disk."""
+    """Running systems of equal size. They end with ``stack``. With ``sync_ms`` each has a cloud disk."""
 
     def __init__(
         self,

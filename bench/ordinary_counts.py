@@ -146,7 +146,7 @@ def main() -> None:
     parser.add_argument("--flush", choices=("os", "ack"), default="ack")
     parser.add_argument("--seconds", type=float, default=10.0, help="of each of the two runs (default 10)")
     parser.add_argument("--earlier", metavar="COMMIT", help="count this commit instead of the working tree")
-    parser.add_argument("--top", type=int, default=0, help="also list so many of the most frequent calls")
+    parser.add_argument("--top", type=int, default=0, help="also list this number of the most frequent calls")
     options = parser.parse_args()
     try:
         load = None if options.load == "steps" else load_named(options.load)

@@ -36,7 +36,7 @@ def topics(partitions: int) -> dict[str, int]:
 
 
 def requests(partitions: int, size: int) -> list[dict[str, int]]:
-    """The topics, so many for each request."""
+    """The topics, divided into requests by ``size``."""
     named = list(topics(partitions).items())
     return [dict(named[first : first + size]) for first in range(0, len(named), size)]
 

@@ -163,7 +163,7 @@ def must_succeed(error: KafkaError | None, message: Any) -> None:
 
 
 def carry(run: Run, limit: MemoryLimit, replays: int, seconds: float) -> int:
-    """Run all clients for so long. Returns the node's highest memory without the page cache."""
+    """Run all clients for ``seconds``. Returns the node's highest memory without the page cache."""
     clients = [run.produce, run.check_imported, run.update_table, run.time_small_records, *[run.replay] * replays]
     peak, end = 0, time.monotonic() + seconds
     with ThreadPoolExecutor(len(clients)) as threads:

@@ -19,7 +19,8 @@ RECORDS_BYTES_MAX = 256 * 1024 * 1024
 PIECE_RECORDS, PIECE_BYTES = 2000, 1024 * 1024
 # A deferred record counts as this part of a decoded one. So the loop also gets a turn if the program never awaits.
 DEFERRED_PER_RECORD = 4
-# Batches are deferred if they have at least so many records on average, and none has more than the maximum.
+# Batches are deferred if they have at least the minimum number of records on average, and none has more than the
+# maximum.
 DEFERRED_RECORDS_MIN, DEFERRED_RECORDS_MAX = 16, 16_384
 # Loading the compiled decoder pays from this size of a response on.
 COMPILED_FROM_BYTES = 16 * 1024
@@ -146,7 +147,7 @@ class Answer:
 
 
 def prepare_decoder(size: int) -> None:
-    """Call this before so many bytes are decoded. A program that reads little never looks for compiled code."""
+    """Call this before ``size`` bytes are decoded. A program that reads little never looks for compiled code."""
     if size >= COMPILED_FROM_BYTES and _first_load.acquire(blocking=False):
         _load_decoder()
 

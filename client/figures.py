@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from . import instance, telemetry
 
-# Rates are averages over so many pauses.
+# The pause between two samples, and the number of pauses over which rates are averaged.
 PAUSE_S, PAUSES = 1.0, 5
 
 _reporters: dict[int, Reporter] = {}

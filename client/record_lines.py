@@ -20,7 +20,7 @@ from logeion.wire.records import Record
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 NO_TIMESTAMP = -1
-# Invalid bytes are slow to decode, and no other thread runs during one call. So one call gets only so many bytes.
+# Invalid bytes are slow to decode, and no other thread runs during one call. So one call gets only ``SLICE`` bytes.
 SLICE = 8_192
 
 

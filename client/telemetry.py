@@ -20,7 +20,8 @@ GROUP = "messaging.consumer.group.name"
 TOPIC = "messaging.destination.name"
 PARTITION = "messaging.destination.partition.id"
 ERROR = "error.type"
-# A program may make up a group or a topic for each request. Beyond so many totals, a counter leaves those names out.
+# A program may make up a group or a topic for each request.
+# Beyond ``TOTALS_MAX`` totals, a counter leaves those names out.
 TOTALS_MAX = 10_000
 
 

@@ -13,7 +13,7 @@ import msgspec
 
 from ..metadata.image import HISTORY, ConfigChanged, MetadataImage
 
-# A fork is seen until one side has had so many further leaders.
+# The maximum number of leaders in a history. A fork is seen until one side has had that number of further leaders.
 PARTS_MAX = 128
 
 

@@ -89,7 +89,7 @@ NODES_AWAITED_S = 5.0
 
 
 class Settings(msgspec.Struct, frozen=True, kw_only=True):
-    """``session_s``: a node without a heartbeat for so long is fenced; ``rebalance_s``: how often leaders are moved
+    """``session_s``: the time without a heartbeat that fences a node; ``rebalance_s``: how often leaders are moved
     back to preferred replicas (0: never); ``together_s``: how long a node that stops waits for another one;
     ``dns_cache_s``: how long leaders avoid a node that has started."""
 

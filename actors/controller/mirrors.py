@@ -37,7 +37,8 @@ from ..rules.topic_names import NAME_MAX, check_name
 MIRRORS_MAX, BYTES_MAX = 100, 2 * 1024 * 1024
 # Each topic of the source is compared with each of a mirror's patterns.
 PATTERNS_MAX = 1_000
-# So many stopped partitions keep their reason, of so many characters. Further ones keep only their state.
+# The maximum number of stopped partitions that keep their reason, and its maximum length in characters.
+# Further partitions keep only their state.
 REASONS_MAX, REASON_MAX = 2_000, 500
 
 

@@ -14,7 +14,7 @@ def place(
     placed: int,
     racks: Mapping[int, str | None] = _NO_RACKS,
 ) -> list[list[int]]:
-    """Replicas for so many new partitions, the preferred leader first.
+    """Replicas for the requested new partitions, the preferred leader first.
 
     Leaders go round the brokers, beginning where the cluster's ``placed`` existing partitions left off; the followers
     are the brokers after them, shifted by one more with each full round so that no pair of brokers shares everything

@@ -7,13 +7,13 @@ from collections.abc import Collection, Iterable
 # If more than this share of the nodes is silent at once, the cause is more likely an overloaded machine, or this
 # controller's own network.
 MANY = 0.3
-# A node gets so many times the longest pause that its heartbeats had lately, but no more than ``LONGEST_S``: what an
-# overloaded machine is late with is no sign of death.
+# A node gets ``PATIENCE`` times the longest pause that its heartbeats had lately, but no more than ``LONGEST_S``: what
+# an overloaded machine is late with is no sign of death.
 PATIENCE = 3.0
 LONGEST_S = 10.0
-# One pause makes a session at most so many times as long: a split that has healed must not slow the next failover.
+# The maximum factor by which one pause extends a session: a split that has healed must not slow the next failover.
 GROWTH = 2.0
-# With each heartbeat the longest pause counts for so much less.
+# Each heartbeat multiplies the longest pause by this factor.
 FADE = 0.95
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from ..metadata.image import MetadataImage
 
-# However many nodes follow, the first one waits at most so many times ``together_s``.
+# However many nodes follow, the first one waits at most ``WAITS_MAX`` times ``together_s``.
 WAITS_MAX = 4
 
 

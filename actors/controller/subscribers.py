@@ -119,7 +119,7 @@ class Subscribers:
         return True
 
     def explain(self, lane: Lane) -> None:
-        """Log why this subscriber has been waiting for so long."""
+        """Log why this subscriber is still waiting."""
         early = self._early.get(lane)
         if early is None:
             return

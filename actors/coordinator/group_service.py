@@ -48,8 +48,8 @@ class GroupService(Component):
     gateways ask the next Coordinator. ``on_state`` gets each new state of the group, and ``on_event`` each
     cause of a rebalance and each expiry.
 
-    ``grace_s`` goes with a short ``idle_s``. The first request may take so much longer to come, and a group that stays
-    in use is checked for idleness only so often.
+    ``grace_s`` goes with a short ``idle_s``. It is the extra time for the first request to come, and a group that stays
+    in use is checked for idleness only at that interval.
     """
 
     def __init__(

@@ -42,7 +42,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 HANDSHAKE_S = 5.0
 CONNECT_S = 2.0
-# A peer that acknowledges nothing for so long is gone; an idle peer is probed after KEEP_IDLE_S.
+# A peer that acknowledges nothing for this time is gone; an idle peer is probed after KEEP_IDLE_S.
 USER_TIMEOUT_MS = 2_000
 # A follower that waits for records learns only by a keepalive that the leader's host has given up their connection.
 KEEP_IDLE_S, KEEP_INTERVAL_S, KEEP_PROBES = 1, 1, 3

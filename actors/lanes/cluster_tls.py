@@ -21,7 +21,7 @@ from .tls import cluster_context
 NO_SECRET = b"proved by TLS"
 # Stands before the actor's name in a hand-over if the connection needs its second session.
 MARK = "tls:"
-# With ``cluster.tls_optional``: a dialler that is silent for so long waits for the greeting, and uses the secret.
+# With ``cluster.tls_optional``: a dialler that is silent for this time waits for the greeting, and uses the secret.
 SILENT_S = 0.05
 SECOND_S = 5.0
 

@@ -93,7 +93,7 @@ class Intake:
         return True
 
     def grown(self, stream: Taker, have: int) -> None:
-        """So much of the frame has arrived."""
+        """``have`` bytes of the frame have arrived."""
         before = self._gathering.get(stream)
         if before is None:
             return
@@ -160,7 +160,7 @@ class Intake:
             return True
         if self.requests is None or self._gathered <= self.requests.limit:
             return False
-        # Only frames that have lost their reservations can add up to so much.
+        # Only frames that have lost their reservations can exceed this limit.
         return self._gathered - max(self._gathering.values()) > 2 * self.requests.limit
 
     def _reserve(self, stream: Taker, size: int) -> None:

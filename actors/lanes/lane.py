@@ -64,8 +64,8 @@ OnMessage = Callable[["Lane", int, AnyMessage, Frame], object]
 OnLane = Callable[["Lane"], object]
 OnClosed = Callable[["Lane", str], object]
 
-# A retired lane looks so often whether its last answers have come. The looks are counted, not timed: a process that was
-# not scheduled for a while has not read its sockets either.
+# How often a retired lane checks whether its last answers have come.
+# The checks are counted, not timed: a process that was not scheduled for a while has not read its sockets either.
 LAST_LOOKS, LAST_LOOK_S = 100, 0.002
 
 _myself: Hello | None = None
@@ -165,7 +165,7 @@ class Lane(Asker):
 
     @property
     def congested(self) -> bool:
-        """Whether the lane has so many unsent bytes that the peer cannot be reading."""
+        """Whether the lane's unsent bytes exceed the limit, which shows that the peer is not reading."""
         return self._multiplexer is not None and self._multiplexer.congested(self._number)
 
     @property

@@ -15,7 +15,7 @@ from .lane import Lane
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# All actors of a process take a failed look-up as their answer for so long.
+# How long all actors of a process take a failed look-up as their answer.
 FAILED_S = 0.5
 # A look-up that its caller gives up after this time counts as failed.
 SLOW_S = 1.0

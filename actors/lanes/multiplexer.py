@@ -31,7 +31,7 @@ from .turn_ends import at_turn_end
 HELLO_S = 5.0
 # A lane with more unsent bytes than this is congested.
 CONGESTED = 8 * 1024 * 1024
-# So much is given to the socket at a time while several lanes wait for it.
+# How many bytes are given to the socket at a time while several lanes wait for it.
 ROOM = 128 * 1024
 
 # The kernel's buffer for a connection that can be shared. A small request waits behind all bytes in that buffer.
@@ -235,7 +235,7 @@ class Multiplexer:
             other._deal_out(bundle.parts, b"".join(bundle.payloads), True)
 
     def congested(self, lane: int) -> bool:
-        """Whether this lane has so many unsent bytes that the peer cannot be reading."""
+        """Whether this lane's unsent bytes exceed the limit, which shows that the peer is not reading."""
         return self._order.size(lane) > CONGESTED if self.shared else self._stream.congested
 
     def _next(self) -> None:

@@ -55,7 +55,7 @@ class NewConnection:
         self.sock.setblocking(False)
 
     async def read(self, size: int) -> bytes:
-        """So many bytes; raises ``ConnectionResetError`` if the peer leaves before."""
+        """Read ``size`` bytes; raises ``ConnectionResetError`` if the peer leaves before."""
         data = bytearray()
         while len(data) < size:
             more = await self._patiently(partial(self.sock.recv, size - len(data)))

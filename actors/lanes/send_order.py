@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from logeion.wire.buffers import Buffer
 
-# A lane with a backlog sends so many bytes before the next such lane does. A frame counts as FRAME_BYTES_MIN at least.
+# How many bytes a lane with a backlog sends before the next such lane does. A frame counts as FRAME_BYTES_MIN at least.
 SHARE_BYTES: Final = 256 * 1024
 FRAME_BYTES_MIN: Final = 1024
 

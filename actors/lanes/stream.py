@@ -43,13 +43,13 @@ IOV_MAX: Final = 64
 FILE_CHUNK = 1024 * 1024
 # How much one socket may move in one turn of the loop before the others have theirs.
 TURN_BYTES: Final = 4 * 1024 * 1024
-# A system call that sends counts as at least so many bytes: a response may consist of thousands of small ranges.
+# The minimum number of bytes counted for a system call that sends: a response may consist of thousands of small ranges.
 CALL_BYTES = 8 * 1024
 # An untrusted client may send only this many bytes of small requests in one turn, because each request costs far more
 # than its bytes. The leaders' answers wait behind the requests of all clients. So do the pings of Node, which kills a
 # process that answers too late.
 TURN_SMALL: Final = 4096
-# After a write has failed, so many turns' reads follow at once. They empty a full socket.
+# How many turns' reads follow at once after a failed write. They empty a full socket.
 LAST_READS: Final = 64
 
 _scratch_view: Final = memoryview(bytearray(SCRATCH))

@@ -20,7 +20,7 @@ from .stream import FrameStream
 
 # The most bytes in a TLS record.
 RECORD = 16_384
-# Inside a large frame the loop wakes only for so many bytes: librdkafka sends records of about 2 KB one by one.
+# How many bytes must arrive to wake the loop inside a large frame: librdkafka sends records of about 2 KB one by one.
 PORTION = 65_536
 
 _gathered = memoryview(bytearray(16 * RECORD))

@@ -12,7 +12,7 @@ from .base import Message
 MONITOR = "monitor"
 # The socket at which a node's first Gateway takes Kafka's requests of consoles. An older release has no such socket.
 CONSOLE = "console"
-# A limit is named once it has blocked clients for so long.
+# How long a limit must block clients before it is reported.
 BLOCKED_S = 10.0
 
 

@@ -9,7 +9,7 @@ from .base import Message
 LEADER_SOCKETS = "partition-"
 # The timestamp by which ``FindOffset`` asks where the padding at the start of a copied log ends.
 PADDED_TO = -102
-# A standing watch ends after so many notices. So few wait for a gateway that hangs, or go to one without readers.
+# The number of notices that ends a standing watch. It limits the notices for a gateway that hangs or has no readers.
 WATCH_NOTICES: Final = 256
 
 

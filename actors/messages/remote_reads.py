@@ -21,7 +21,7 @@ class ReadRemote(Message, frozen=True, kw_only=True):
 class ChunkCached(Message, frozen=True, kw_only=True):
     """Tiering to a reader: the cache's file ``name`` serves the offsets from ``start`` to below ``end``.
 
-    It has ``size`` bytes of batches, and entries for so many ``batches`` and ``aborts`` (``storage/chunk_file.py``).
+    It has ``size`` bytes of batches, and ``batches`` and ``aborts`` count its entries (``storage/chunk_file.py``).
     The file may be removed at any time. Its name is never used again.
     """
 

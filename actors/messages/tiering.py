@@ -92,7 +92,7 @@ class RemoteStateFound(Message, frozen=True, kw_only=True):
     snapshot: bytes
     # The newest time of all remote segments. Without it the replica cannot apply ``retention.ms`` by itself.
     youngest_ms: int | None = None
-    # So many bytes of the snapshot have come before, as ``SnapshotPart``.
+    # How many bytes of the snapshot have come before, as ``SnapshotPart``.
     position: int = 0
 
 

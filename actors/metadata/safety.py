@@ -45,7 +45,7 @@ def named(nodes: list[int]) -> str:
 
 
 def defaults_for(nodes: int) -> dict[str, str]:
-    """The defaults of a cluster that begins with so many nodes, where they are safer than Kafka's."""
+    """The defaults of a cluster that begins with this number of nodes, where they are safer than Kafka's."""
     return {MIN_ISR: "2"} if nodes >= 3 else {}
 
 

@@ -36,7 +36,7 @@ RETRY_S, RETRY_MAX_S = 0.02, 1.0
 SHOWN_AFTER_S = 1.0
 # Kafka Streams and Logeion's processors end the names of the topics that they purge with this.
 PURGED = "-repartition"
-# A compacted topic's progress is stored so often within its ``delete.retention.ms``, but not twice in the given time.
+# How often a compacted topic's progress is stored within its ``delete.retention.ms``, and the minimum interval.
 STORES, STORE_MS = 16, 60_000
 
 

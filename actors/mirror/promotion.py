@@ -30,7 +30,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The source's ends must stand still for this long.
 QUIET_S = 2.0
-# So long a group with members at the source must not commit. Consumers commit every five seconds by default.
+# How long a group with members at the source must not commit. Consumers commit every five seconds by default.
 COMMITS_S = 6.0
 AGAIN_S = 0.1
 # A forced promotion waits this long for the source's first answer.

@@ -45,7 +45,7 @@ GROUP_S = 5.0
 GROUPS_AT_ONCE, CONNECTIONS = 64, 16
 PROBLEMS_MAX = 50
 # Unchanged offsets are committed again after this time, so that they do not expire right after a promotion. One round
-# does that for so many groups.
+# does that for at most ``RENEWALS_MAX`` groups.
 RENEW_S, RENEWALS_MAX = 3600.0, 200
 # The most partitions that the final round names in its questions about all groups together.
 NAMED_MAX = 50_000

@@ -12,7 +12,7 @@ from ..runtime.system import System
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# A lane that has not been used for so long is closed.
+# How long an unused lane stays open.
 IDLE_S = 30.0
 
 

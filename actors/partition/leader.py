@@ -81,7 +81,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The least time between two warnings of a full disk.
 WARN_AGAIN_S = 60.0
-# A new leader waits so long for an append, whose sync also covers the committed records of earlier epochs.
+# How long a new leader waits for an append, whose sync also covers the committed records of earlier epochs.
 INHERITED_S = 0.5
 # The pause before the aborts of copied transactions are tried again on a full disk.
 ABORT_AGAIN_S = 1.0

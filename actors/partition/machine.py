@@ -47,7 +47,7 @@ from .progress import CHECK_S, Offsets, Progress
 ACKS_ALL: Final = -1
 ACKS_NONE: Final = 0
 ACKS_LEADER: Final = 1
-# So many writers whose lanes have closed are remembered by name.
+# The maximum number of writers with closed lanes that are remembered by name.
 CLOSED_WRITERS_MAX: Final = 16
 
 

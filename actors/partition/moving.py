@@ -16,12 +16,12 @@ from .leader import LeaderService
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# After so long the move is called off: the gateways must not hold batches until they expire.
+# The time after which the move is cancelled: the gateways must not hold batches until they expire.
 SETTLE_S = 0.5
 # A gateway that has only just dialled misses the request, so the request is repeated.
 ASK_S = 0.1
 LOOK_S = 0.002
-# After so long the leader moves with its entries in the journal.
+# The time after which the leader moves with its entries in the journal.
 LEAVE_S = 0.1
 
 

@@ -25,7 +25,7 @@ from ..messages import ProducerEntry, WriteMarker
 # From this transaction version on, each marker has the producer's next epoch.
 EPOCH_EACH = 2
 EPOCH_MAX = 2**15 - 1
-# The first sequences of at most so many new producers are remembered.
+# The maximum number of new producers whose first sequences are remembered.
 NEW_MAX = 1_000
 
 

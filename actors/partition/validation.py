@@ -24,12 +24,12 @@ from .schema_ids import SchemaIds
 
 Reply = TypeVar("Reply", bound=m.Message)
 
-# How long a verdict holds. So long after a schema's deletion its records may still pass.
+# How long a verdict holds. For this time after a schema's deletion its records may still pass.
 VERDICT_S = 10.0
 VERDICTS_MAX = 1_000
 # The registry gives up earlier, and says why.
 JUDGE_S, CHECK_S = 12.0, 35.0
-# After a failure that kind of request is not sent for so long, so that the waiting batches do not fail one by one.
+# How long a kind of request is not sent after a failure, so that the waiting batches do not fail one by one.
 PAUSE_S, WRITER_PAUSE_S = 0.5, 3.0
 IDLE_S = 60.0
 

@@ -36,7 +36,7 @@ from .machine import Batch
 PAGE_BYTES, RETRY_PAGE_BYTES, PAGE_BATCHES = 512 * 1024, 16 * 1024, 500
 # The pages that are kept, and the pages that one acquisition may read.
 PAGES_MAX, READS_MAX = 4, 4
-# Two spans are sent as one if at most so many bytes lie between them.
+# The maximum number of bytes between two spans that are sent as one.
 BETWEEN_MAX = 16 * 1024
 # Cutting does not pay for a batch up to the first size, nor for a response with up to the second size for each job.
 # So 500 jobs from two batches of 1 MiB leave by ``sendfile``.

@@ -16,7 +16,7 @@ from ..runtime.cluster.leader_lanes import Route, dial_leader
 from ..runtime.companion import CompanionShell
 
 NODE_S, ANSWER_S = 1.0, 15.0
-# While a request is unanswered, Node is asked so often whether the partition has another leader.
+# How often Node is asked whether the partition has another leader, while a request is unanswered.
 CHECK_S = 0.25
 _PROBE = Ping()
 

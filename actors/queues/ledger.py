@@ -18,7 +18,7 @@ from .runs import Run, Runs
 
 # The most pairs of a group and a partition in one partition of the topic. Clients may name any number of groups.
 KEYS_MAX = 50_000
-# The most unfinished records that a reset may bring. No Queue ever has so many.
+# The most unfinished records that a reset may bring. No Queue ever reaches this limit.
 RESET_RECORDS_MAX = 200_000
 
 

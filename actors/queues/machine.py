@@ -26,9 +26,9 @@ from .acknowledgements import UNSTARTED, by_type, check_form
 from .reasons import Reasons
 from .runs import Run, Runs
 
-# While records may overtake, no new ones are handed out once so many runs or records are unfinished.
+# The limits of unfinished runs and records while records may overtake. At either limit, no new ones are handed out.
 OPEN_RUNS_MAX, OPEN_RECORDS_MAX = 10_000, 100_000
-# One acquisition looks at so many batches at most, and takes so many offsets of one batch.
+# The maximum number of batches that one acquisition looks at, and of offsets that it takes of one batch.
 BATCHES_MAX, BATCH_OFFSETS_MAX = 1_000, 10_000
 
 
@@ -275,7 +275,7 @@ class QueueMachine:
         self.due_ms = min((run.due_ms for run in (*self.locked.all, *self.delayed.all)), default=math.inf)
 
     def extend_locks(self, stalled_ms: int) -> None:
-        """The Queue has not run for so long, so it could read no acknowledgement and no renewal."""
+        """The Queue has not run for ``stalled_ms``, so it could read no acknowledgement and no renewal."""
         self.locked.all[:] = [replace(run, due_ms=run.due_ms + stalled_ms) for run in self.locked.all]
 
     def trim(self, log_start: int) -> int:

@@ -29,7 +29,8 @@ from .progress_writer import LEASE_OVER_S
 from .records import QueueKey
 
 WRITER = "queues"
-# A checkpoint is due after so many bytes of records, or after twice the size of the last checkpoint if that is more.
+# A checkpoint is due after ``CHECKPOINT_BYTES`` bytes of records, or after twice the size of the last checkpoint if
+# that is more.
 CHECKPOINT_BYTES = 1_048_576
 # The keys that a checkpoint or a description takes in one turn of the loop.
 STEP_KEYS = 100

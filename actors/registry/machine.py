@@ -30,7 +30,7 @@ from .records import (
 )
 from .store import IMPORT, LATEST, LEVEL, POLICY, READWRITE, Store
 
-# An error names so many ids at most.
+# The maximum number of ids in an error message.
 NAMED_MAX = 10
 
 

@@ -64,8 +64,8 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The loop itself may sync a payload of at most this size: the follower's only other work is the next payload.
 INLINE_BYTES = 1_048_576
-# While many followers wait for a disk job, each keeps only so much of its payload, or one batch. It fetches the rest
-# again.
+# While many followers wait for a disk job, each keeps only this number of bytes of its payload, or one batch.
+# It fetches the rest again.
 WAITING_BYTES = 65_536
 # How often a follower without room looks at its disk again.
 ROOM_AGAIN_S = 2.0

@@ -51,7 +51,7 @@ REDIAL_SOON_S = 1.0
 REDIAL_MAX_S = 0.5
 # How long an answer may take beyond the fetch's own wait, before the lane is given up.
 ANSWER_S: Final = 5.0
-# How much a throttled follower may fetch at once: so many seconds' worth.
+# How much a throttled follower may fetch at once, in seconds of its rate.
 BURST_S = 0.5
 # The first and the longest pause before the end of the log is reported again.
 REPORT_S, REPORT_MAX_S = 0.1, 3.0

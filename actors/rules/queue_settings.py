@@ -78,7 +78,7 @@ class QueueSettings(msgspec.Struct, frozen=True, kw_only=True, rename=KEYS):
         return self.overtake or self.retry_delay_ms > 0
 
     def delay_ms(self, deliveries: int) -> int:
-        """How long a record waits after so many failed deliveries. The delay doubles each time."""
+        """How long a record waits after this number of failed deliveries. The delay doubles each time."""
         return min(self.retry_delay_ms << deliveries - 1, max(self.retry_delay_max_ms, self.retry_delay_ms))
 
 

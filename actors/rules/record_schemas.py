@@ -21,7 +21,7 @@ from logeion.wire.record_walk import PAGE_ITEMS
 from logeion.wire.spans import pages
 from logeion.wire.varints import get_varint
 
-# A refusal names at most so many records.
+# The maximum number of records that a refusal names.
 NAMED_MAX = 100
 
 Check = Callable[[str, memoryview, memoryview | None], None]

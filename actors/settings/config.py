@@ -35,7 +35,7 @@ from .tiering import TieringSection
 
 # ``logeion up -n`` chooses these for each of its nodes.
 OF_EACH_NODE = ("node.id", "cluster.voters", "cluster.secret_file", "cluster.bind", "cluster.port", "cluster.advertise")
-# Under a limit on memory, a node starts one worker for so many bytes.
+# Under a limit on memory: the bytes that a node needs for each worker that it starts.
 WORKER_BYTES = 256 * 1024 * 1024
 # The same for a Gateway, and the most Gateways by default: each one adds messages for every worker.
 GATEWAY_BYTES, GATEWAYS_MAX = 1024 * 1024 * 1024, 8
@@ -84,11 +84,11 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return defaults
 
     def workers(self, cores: int, memory: int | None = None) -> int:
-        """The limit of workers for a node that may use so many cores and bytes. One core is left to the Gateway."""
+        """The limit of workers for a node that may use the given cores and bytes. One core is left to the Gateway."""
         return self.node.workers or max(1, min(cores - 1, cores if memory is None else memory // WORKER_BYTES))
 
     def with_gateways(self, nodes: int = 1) -> Config:
-        """The same settings with a number of Gateways, for one of so many nodes on this host.
+        """The same settings with a number of Gateways, if this host runs the given number of nodes.
 
         Gateways take a good third of a node's CPU time. macOS would give all connections to one of them.
         """
@@ -99,7 +99,7 @@ class Config(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tr
         return msgspec.structs.replace(self, node=node)
 
     def with_memory(self, nodes: int = 1) -> Config:
-        """The same settings with a memory budget, for one of so many nodes on this host."""
+        """The same settings with a memory budget, if this host runs the given number of nodes."""
         machine = os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
         default = min(this_host.allowance()[1] or machine, machine) // nodes
         node = msgspec.structs.replace(self.node, memory_bytes=self.node.memory_bytes or default)

@@ -16,7 +16,7 @@ AMPLE = 2**40
 
 @dataclass(frozen=True)
 class MemoryBudget:
-    """The ``total`` bytes of a node with so many Gateways. ``in_flight_bytes`` is the setting; 0 if it is not set."""
+    """The ``total`` bytes of a node and all its Gateways. ``in_flight_bytes`` is the setting; 0 if it is not set."""
 
     total: int = AMPLE
     gateways: int = 1
@@ -58,11 +58,11 @@ class MemoryBudget:
         return max(1_000, min(4 * self.total // MIB, 10_000))
 
     def free_buffers(self, workers: int) -> int:
-        """The bytes of unused buffers that each Gateway and each of so many workers keeps."""
+        """The bytes of unused buffers that each Gateway and each of the ``workers`` keeps."""
         return min(self.total // 16 // (self.gateways + workers), 32 * MIB)
 
     def compaction(self, workers: int) -> int:
-        """The bytes of the map of keys in each of so many workers."""
+        """The bytes of the map of keys in each of the ``workers``."""
         return self.total // 16 // workers
 
     def _of_gateway(self, divisor: int) -> int:

@@ -13,7 +13,7 @@ from logeion.log.log import Log
 
 from ..runtime.loop.actor_scope import ignore
 
-# A log is busy while its high watermark advances so often in a period. Below that, a timer costs more than it saves.
+# How often the high watermark of a busy log advances in a period. Below that, a timer costs more than it saves.
 BUSY_STEPS: Final = 5
 PERIOD_S: Final = 0.5
 

@@ -24,7 +24,7 @@ class OpenLogs:
 
     def __init__(self, most: int) -> None:
         self.most = most
-        # Whether the process ends, and has so many logs that a clean close of each would take long.
+        # Whether the process ends, and has too many logs to close each cleanly in a short time.
         self.closing_many: bool = False
         self._open: OrderedDict[Idle, None] = OrderedDict()
 

@@ -15,11 +15,11 @@ from typing import Protocol
 from ..component import Component
 from ..lanes.lane import run_as
 
-# Logs that no request has needed so long after their start are opened too, one in each pause: a damaged log is found
-# within minutes on a full node, and retention and compaction go on.
+# Logs that no request has needed ``UNUSED_S`` after their start are opened too, one in each pause: a damaged log is
+# found within minutes on a full node, and retention and compaction go on.
 UNUSED_S, PAUSE_S = 1.0, 0.02
-# So many logs are opened in one turn of the loop. Their first records then share a sync. If that takes longer than
-# ``TURN_S``, the next turn opens fewer.
+# The maximum number of logs that are opened in one turn of the loop.
+# Their first records then share a sync. If that takes longer than ``TURN_S``, the next turn opens fewer.
 TOGETHER, TURN_S = 16, 0.008
 
 

@@ -35,14 +35,14 @@ DIRTY_EACH = 256 * 1024
 # Up to DIRTY_MOST bytes are written anyway, once in CLEAN_AGAIN_S: the following syncs then find fewer dirty pages.
 DIRTY_MOST = 32 * 1024 * 1024
 CLEAN_AGAIN_S = 1.0
-# syncfs also writes several files of each log that has entries in the journal. So many such logs may be written along,
-# or as many as wait.
+# syncfs also writes several files of each log that has entries in the journal.
+# Up to ``WRITTEN_ALONG`` such logs may be written along, or as many as wait.
 WRITTEN_ALONG = 16
-# A late turn may hang on one file, and so would a syncfs. So many logs try one anyway: file by file, a slow disk would
-# make each further turn late too.
+# A late turn may hang on one file, and so would a syncfs. From this number of logs on, a syncfs is tried anyway: file
+# by file, a slow disk would make each further turn late too.
 BACKLOG = 64
 
-# A log that has rolled has about so many files to sync. So a turn takes fewer such logs, and may last longer.
+# A log that has rolled has about ``ROLLED_FILES`` files to sync. So a turn takes fewer such logs, and may last longer.
 ROLLED_FILES, ROLLED_LOGS, ROLLED_LATE_S = 8, 64, 2.0
 
 # The time of a syncfs for more logs than this depends on the load, so it does not show a slow disk.

@@ -46,7 +46,7 @@ LOCK_AGAIN_S = 0.01
 # How long to wait until Node has renamed the directory of a deleted topic of the same name.
 RENAME_S = 30.0
 
-# A log of at most so many bytes is checked quickly, also without the mark of a clean close.
+# The maximum size of a log that is checked quickly, also without the mark of a clean close.
 SMALL = 1024 * 1024
 # A log with more files, or with a larger snapshot of its producers, is opened in a thread.
 MANY_FILES, SNAPSHOT_BYTES = 200, 64 * 1024

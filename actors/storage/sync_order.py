@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 
 T = TypeVar("T")
 
-# A turn takes at most so many of the waiting logs, because the event loop prepares them all at once.
+# The maximum number of waiting logs in a turn. The event loop prepares them all at once.
 TURN_LOGS = 256
 
 

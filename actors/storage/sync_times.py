@@ -8,7 +8,8 @@ from typing import Final
 
 # The upper bounds of the histogram, in seconds.
 BOUNDS_S: Final = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 10.0)
-# The usual time is the median of at most so many syncs, which are at most so old. Fewer than FEWEST say too little.
+# The usual time is the median of recent syncs.
+# These are their maximum number and age. Fewer than FEWEST say too little.
 RECENT: Final = 9
 RECENT_S: Final = 300.0
 FEWEST: Final = 3

@@ -11,7 +11,7 @@ from ..metadata.image import MetadataImage
 
 # How long the Tiering process may take to answer.
 TIERING_S = 3.0
-# Closed segments that see no upload for so long are a problem even without an error.
+# How long closed segments may wait for an upload before that is a problem, even without an error.
 WAITING_MAX_MS = 15 * 60_000
 # An unreachable store fails all partitions alike, so only those with the largest lag are named.
 NAMED = 5

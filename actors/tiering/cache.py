@@ -26,13 +26,14 @@ from ..runtime.system import System
 from ..storage import chunk_file
 from ..storage.room import Room
 
-# So many chunks are in memory at a time.
+# The maximum number of chunks that are in memory at a time.
 DOWNLOADS_MAX = 8
-# A chunk is removed if no reader has asked for it for so long. That also removes the records of deleted topics.
+# A chunk is removed if no reader has asked for it for ``UNUSED_S``. That also removes the records of deleted topics.
 UNUSED_S, TRIM_S = 300.0, 5.0
-# The share of the cache for chunks that no reader has asked for yet. Each counts for so long: its reader may be gone.
+# The share of the cache for chunks that no reader has asked for yet.
+# Each counts for ``AHEAD_S``: its reader may be gone.
 AHEAD_SHARE, AHEAD_S = 0.25, 20.0
-# So many chunks stay after a reader has gone on to the next. Thus a long read takes little of the page cache, and most
+# How many chunks stay after a reader has gone on to the next. Thus a long read takes little of the page cache, and most
 # of its files are gone before the kernel writes them to the disk.
 PASSED_MAX = 16
 

@@ -25,7 +25,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 T = TypeVar("T")
 
-# So many partitions have chunks in memory at once, and so many have other requests under way.
+# The maximum number of partitions with chunks in memory, and of those with other requests under way.
 UPLOADS_MAX, REQUESTS_MAX = 4, 32
 THREADS = 2
 # Each attempt uploads all that lies before the damage in a local segment. So the pause grows with the attempt's time.

@@ -27,7 +27,7 @@ class Flow:
 
     @asynccontextmanager
     async def turn(self, size: int) -> AsyncIterator[None]:
-        """Wait until so many bytes may be sent."""
+        """Wait until ``size`` bytes may be sent."""
         while self._running >= self._allowed:
             self._waiting.append(freed := asyncio.Event())
             await freed.wait()

@@ -23,11 +23,11 @@ from .time_search import TimeSearch
 log: logging.Logger = logging.getLogger(__name__)
 
 REQUESTS_MAX = 4_096
-# So many requests read indexes at a time, and so many search.
+# The maximum number of requests that read indexes at a time, and of those that search.
 LOOKUPS_MAX, SEARCHES_MAX = 16, 8
-# So many chunks are read ahead, once a reader has gone on from one chunk to the next.
+# How many chunks are read ahead, once a reader has gone on from one chunk to the next.
 AHEAD = 4
-# So many failures are reported, each for so long.
+# The maximum number of reported failures, and how long each is reported.
 FAILURES_MAX, FAILURE_S = 10, 60.0
 
 

@@ -29,7 +29,7 @@ from .segments import Batches, Outcomes, SegmentReader, between
 
 # The chunks of one segment that are sent at the same time.
 WINDOW = 4
-# After so many failures in a row, about a minute of pauses, an upload gives its turn to other partitions.
+# The number of failures in a row (about a minute of pauses) after which an upload gives its turn to other partitions.
 FAILURES_MAX = 16
 # The attempts, within about six seconds, for the small writes that record a segment.
 ATTEMPTS = 7

@@ -70,7 +70,7 @@ class Ports:
                 os.close(self._marks.popitem()[1])
 
     def more(self, listeners: list[Listener], nodes: int, but: set[int]) -> list[list[Listener]]:
-        """For each of so many nodes, these further listeners with their ports. Raises ``ConfigError``."""
+        """For each node, these further listeners with their ports. Raises ``ConfigError``."""
         settled: list[list[Listener]] = [[] for _ in range(nodes)]
         for listener in listeners:
             row = self.row(listener.bind, listener.port, nodes, but, f"port for the listener {listener.label}")
@@ -80,7 +80,7 @@ class Ports:
         return settled
 
     def registries(self, config: Config, nodes: int, but: set[int], setting: str) -> list[RegistrySection]:
-        """For each of so many nodes, the registry's settings with its port. Raises ``ConfigError``."""
+        """For each node, the registry's settings with its port. Raises ``ConfigError``."""
         if config.registry.port is None:
             return [config.registry] * nodes
         row = self.row(config.registry_bind(), config.registry.port, nodes, but, setting)

@@ -46,7 +46,7 @@ THREADS = 16
 OPEN_LOGS = 5000
 # A worker with more actors leaves the last sync of small logs to Node, when the node stops.
 MANY = 100
-# So many actors are stopped in one turn of the loop. The deletion of a topic may stop thousands.
+# The maximum number of actors that are stopped in one turn of the loop. The deletion of a topic may stop thousands.
 STOPS = 8
 # The exit statuses that are no failures, as the log tells them.
 _PLAIN_ENDS = {0: "cleanly", KILLED: "on request", EXIT_MOVED: "to move", EXIT_LOST: "without its partition"}

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 P99_MS = 100
-# So many steps decide among 31 rates. Each rate is 15 % above the one before, so the last is 64 times the first.
+# ``STEPS`` steps decide among 31 rates. Each rate is 15 % above the one before, so the last is 64 times the first.
 STEPS, FACTOR = 5, 2 ** (1 / 5)
 
 

@@ -35,7 +35,7 @@ VARIANTS: dict[str, dict[str, Any]] = {
     "1000": {"partitions": 1000},
     "aged": {"aged": True},
 }
-# A client that takes so much longer than its load hangs.
+# How much longer than its load a client may take before it counts as hung.
 PATIENCE_S = 120.0
 
 

@@ -9,7 +9,7 @@ Four tables, each with the ways in alternation and medians over the rounds:
 - *logs*: the product itself, without its lanes: one process creates N logs and syncs one record in each, then serves
   the 20 producers, with syncs that the logs share and with one thread for each log.
 
-`--busy 200` adds a process that writes so many MB a second to the same file system without a sync. The journal is the
+`--busy 200` adds a process that writes 200 MB a second to the same file system without a sync. The journal is the
 cheapest that one can be: a file full of zeros, overwritten in order. It says nothing of the work of a recovery from it.
 """
 
@@ -86,7 +86,7 @@ def begun(files: Sequence[int]) -> None:
 
 
 def in_threads(number: int) -> Way:
-    """So many threads, each with its share of the files."""
+    """``number`` threads, each with its share of the files."""
     threads = ThreadPoolExecutor(number)
 
     def sync(files: Sequence[int]) -> None:
@@ -116,7 +116,7 @@ def neighbour(folder: Path, orders: Connection) -> None:
 
 
 def busy(folder: Path, megabytes: int) -> None:
-    """Write so many MB a second to a file of 2 GB, without a sync."""
+    """Write ``megabytes`` MB a second to a file of 2 GB, without a sync."""
     fd = os.open(folder / "busy", os.O_RDWR | os.O_CREAT)
     began, written, piece = time.monotonic(), 0, bytes(1 << 20)
     while True:
@@ -138,7 +138,7 @@ def beside(work: Callable[..., None], *arguments: object) -> Iterator[None]:
 
 
 def new_files(folder: Path, name: str, number: int) -> list[int]:
-    """So many directories with an open file in each, as logs have them; nothing is synced."""
+    """``number`` directories with an open file in each, as logs have them; nothing is synced."""
     found = []
     for which in range(number):
         (folder / f"{name}-{which}").mkdir()
@@ -195,7 +195,7 @@ def producers(ways: dict[str, Way], files: list[int], seconds: float, rounds: in
 
 
 def fresh(folder: Path, number: int, rounds: int) -> list[list[object]]:
-    """A row for each way: how many seconds it takes until so many new logs are durable."""
+    """A row for each way: how many seconds it takes until ``number`` new logs are durable."""
 
     def each(name: str, files: Sequence[int]) -> None:
         for which, fd in enumerate(files):

@@ -20,7 +20,7 @@ from ..net.coordinators import GROUP, Coordinator
 from ..positions import TopicPartition
 
 OFFSET_COMMIT, JOIN_GROUP, HEARTBEAT, LEAVE_GROUP, SYNC_GROUP = 8, 11, 12, 13, 14
-# A killed holder keeps the group for so long. The other times are tried in turn if the broker's limits forbid it.
+# How long a killed holder keeps the group. The other times are tried in turn if the broker's limits forbid it.
 SESSION_MS, OTHER_SESSIONS_MS = 10_000, (45_000, 300_000, 1_800_000, 6_000)
 HEARTBEAT_S, LEAVE_S = 2.0, 2.0
 # Kafka's tools parse these of each member: version 0, no topics, and no user data.

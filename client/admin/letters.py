@@ -17,7 +17,7 @@ from ..net.cluster import Cluster
 from ..positions import TopicPartition
 from .redrive import LETTER_PREFIX, Unpack, letter_of, logs_of, progress_group, unpacked
 
-# Queues may share a topic. The search in a partition ends after so many offsets without a letter of this queue.
+# Queues may share a topic. The search in a partition ends after ``OTHERS_MAX`` offsets without a letter of this queue.
 OTHERS_MAX = 10_000
 
 

@@ -43,7 +43,7 @@ class Queue(Generic[K, V]):
     """One worker of a queue: call ``run`` with a handler, or iterate and end each job by ``with job:``.
 
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits
-    while so many are not ended. Leaving its ``async with``, ``close`` or the end of its client closes the queue.
+    while it is at that limit. Leaving its ``async with``, ``close`` or the end of its client closes the queue.
     """
 
     def __init__(

@@ -23,7 +23,7 @@ class Queue(Generic[K, V]):
     """One worker of a queue: call ``run`` with a handler, or iterate and end each job by ``with job:``.
 
     The worker joins its group when it is first asked for a job. It holds at most ``max_jobs`` jobs, so the loop waits
-    while so many are not ended. Several threads may iterate over one queue. Leaving its ``with``, ``close`` or the end
+    while it is at that limit. Several threads may iterate over one queue. Leaving its ``with``, ``close`` or the end
     of its client closes the queue.
 
     In a loop of your own, ``with job:`` releases the job on an exception, and raises it again. Unless you catch it,

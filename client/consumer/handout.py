@@ -27,7 +27,7 @@ Ends = dict[TopicPartition, int]
 # Records of one partition, whether they are ready for the program without ``Topic.read``, and those that follow.
 Chunk = tuple[Position, deque[Any], bool, Deferred]
 NONE_DEFERRED: Deferred = Deferred(RAW)
-# So many deferred records are decoded at once. With a few headers each, they still begin no garbage collection.
+# How many deferred records are decoded at once. With a few headers each, they still begin no garbage collection.
 RUN = 125
 
 
@@ -92,7 +92,7 @@ class Handout(Generic[K, V]):
         return any((records or later.count) and not (at.gone or at.paused) for at, records, _, later in self._chunks)
 
     def has_public(self, count: int) -> bool:
-        """Whether so many records come next that need no ``Topic.read``, so that none of them is skipped."""
+        """Whether ``count`` records come next that need no ``Topic.read``, so that none of them is skipped."""
         for at, records, is_public, later in self._chunks:
             if not is_public or at.gone or at.paused:
                 break

@@ -25,7 +25,8 @@ from ..positions import RECORDS_BYTES_MAX, Aborted, TopicPartition, are_ids
 FETCH = 1
 FETCH_BYTES = 2**20
 AT_ONCE = 8
-# A log can only be read forwards. A count backwards reads windows of so many offsets, the newest first.
+# A log can only be read forwards.
+# A count backwards reads windows of ``WINDOW_MIN`` to ``WINDOW_MAX`` offsets, the newest first.
 WINDOW_MIN, WINDOW_MAX = 16, 50_000
 
 T = TypeVar("T")

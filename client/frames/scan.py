@@ -19,7 +19,7 @@ from .times import milliseconds
 
 log: logging.Logger = logging.getLogger("logeion.client")
 Policy = Literal["raise", "skip", "keep"]
-# One batch has at most so many rows, and fewer if the rows are wide. Larger batches were slower.
+# The maximum number of rows and of cells in one batch. Larger batches were slower.
 BATCH_ROWS, BATCH_CELLS = 4096, 200_000
 
 

@@ -103,7 +103,7 @@ class Connection(asyncio.BufferedProtocol):
         self._next_id = 0
         self._throttled_until = 0.0
         self._held: list[bytes] = []
-        self._held_requests = 0  # so many at the end of ``_waiting`` are not written yet
+        self._held_requests = 0  # how many at the end of ``_waiting`` are not written yet
         self._release_timer: clock.Timer | None = None
         self._scratch = bytearray(SCRATCH)
         self._scratch_view = memoryview(self._scratch)

@@ -23,7 +23,7 @@ from .worker import Worker
 
 K = TypeVar("K")
 V = TypeVar("V")
-# Runs a coroutine in the client's loop, and waits for at most so many seconds.
+# Runs a coroutine in the client's loop, and waits for at most the given seconds.
 Run = Callable[[Coroutine[Any, Any, None], float | None], None]
 
 

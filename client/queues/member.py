@@ -20,7 +20,8 @@ log: logging.Logger = logging.getLogger("logeion.client")
 
 SHARE_GROUP_HEARTBEAT = 76
 JOIN, LEAVE = 0, -1
-# Apache Kafka assigns nothing in its first answers. So many heartbeats without an assignment follow each other quickly.
+# Apache Kafka assigns nothing in its first answers.
+# The first ``QUICK_BEATS`` heartbeats without an assignment follow each other quickly.
 QUICK_BEATS = 10
 
 

@@ -60,7 +60,7 @@ class BrokerSession:
         )
 
     def fetch(self, records: int, max_bytes: int, wait_ms: int, now: float) -> Flight:
-        """A fetch of at most so many records, with the unsent acknowledgements."""
+        """A fetch of at most this number of records, with the unsent acknowledgements."""
         acknowledged = self._take_unsent()
         forgotten: dict[str, list[int]] = {}
         for source in sorted(self._known - self.wanted):

@@ -20,7 +20,7 @@ NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,99}")
 INSTANCES_MAX, ERROR_MAX = 128, 200
 # A runner reports at least this often. It counts as lost after the second time, and is not shown after the third.
 REPORT_MS, LOST_MS, SHOWN_MS = 5_000, 20_000, 300_000
-# A reader looks at so many of the newest reports, and at so many bytes of each.
+# How many of the newest reports a reader looks at, and how many bytes of each.
 REPORTS_MAX, REPORT_BYTES = 500, 65_536
 COUNT_MAX = 2**53
 
@@ -135,7 +135,7 @@ class Pause(msgspec.Struct, frozen=True, tag="pause"):
 
 
 class Scale(msgspec.Struct, frozen=True, tag="scale"):
-    """Run so many instances on each host. The newest holds, for runners whose ``-n`` is among ``instead_of``."""
+    """The number of instances on each host. The newest holds, for runners whose ``-n`` is among ``instead_of``."""
 
     instances: Count
     instead_of: list[int]

@@ -20,7 +20,7 @@ _NAME = re.compile(r"[^\W\d][-\w ]*\.?")
 _COMMENTED_NAMES = re.compile(rf"# ?[\w{SEPARATORS}]+")
 _HTML = re.compile(r"\s*<(!doctype html|html|table|\?xml)[\s>]", re.IGNORECASE)
 _RARE_SEPARATORS = "^~\x01\x1f¦§"
-# A second header or a row of units is looked for in so many rows below the header.
+# The number of rows below the header that are searched for a second header or a row of units.
 _NEAR = 12
 
 Rows = dict[int, Record]  # those with cells, by number

@@ -17,11 +17,11 @@ from .text import NAME_ENCODING, ROW_MAX, UNDECODED, Text
 from .totals import Totals, Verdict, is_label, may_have_label
 from .writer import Writer
 
-# So many lines show the separator and the header.
+# The number of lines that are read to find the separator and the header.
 SAMPLE_LINES = 200
-# A row with an ambiguous cell waits for a later row that decides, but only for so many characters.
+# The maximum number of characters for which a row with an ambiguous cell waits for a later row that decides.
 WAITING_MAX = 1_000_000
-# So many lines are read together, column by column, if all are plain data.
+# How many lines are read together, column by column, if all are plain data.
 BLOCK_MIN, BLOCK_MAX = 8, 200
 # A skipped total that is no sum may be data. A note names up to this number of them.
 UNEQUAL_NAMED = 20

@@ -11,9 +11,9 @@ from typing import NamedTuple
 
 from .layout import FIGURE
 
-# Adding up is slow. Unless totals are to be skipped, it ends after so many rows.
+# The maximum number of rows that are added up, unless totals are to be skipped. Adding up is slow.
 SUMMED_ROWS = 1000
-# A subtotal covers the rows since one of so many earlier totals.
+# The maximum number of earlier totals that are remembered. A subtotal covers the rows since one of them.
 _LEVELS = 100
 # A smaller figure often equals a sum by chance.
 _TELLING = 10

@@ -317,12 +317,12 @@ def cork(sock: socket.socket, corked: bool) -> None:
 
 
 def wake_at(sock: socket.socket, size: int) -> None:
-    """Let a TCP socket count as readable only with so many bytes, with a full buffer, or at its end."""
+    """Let a TCP socket count as readable only with ``size`` bytes, with a full buffer, or at its end."""
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVLOWAT, size)
 
 
 def prepare_stream(sock: socket.socket, buffer: int) -> None:
-    """Set the socket's buffers to so many bytes (0: as they are), and let small frames of TCP leave at once."""
+    """Set the socket's buffers to ``buffer`` bytes (0: as they are), and let small frames of TCP leave at once."""
     if buffer:
         for option in (socket.SO_SNDBUF, socket.SO_RCVBUF):
             sock.setsockopt(socket.SOL_SOCKET, option, buffer)

@@ -35,7 +35,7 @@ from pathlib import Path
 
 # macOS refuses a limit that is too high, and its hard limit may be infinite.
 DESCRIPTORS_MAX, DESCRIPTORS_MIN = 1 << 20, 1 << 8
-# A socket address of macOS has room for so many bytes and a zero.
+# The maximum number of bytes in a socket address of macOS, without the final zero.
 SOCKET_NAME_MAX = 103
 PIECE = 262_144
 BUFFER_MIN = 8_192

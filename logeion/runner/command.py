@@ -34,7 +34,7 @@ from .supervisor import RunnerSupervisor
 
 log: logging.Logger = logging.getLogger(__name__)
 
-# After so long without a sign of life, the Supervisor or the Agent counts as hung.
+# The time without a sign of life after which the Supervisor or the Agent counts as hung.
 HUNG_S = 10.0
 
 

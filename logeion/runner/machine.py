@@ -20,7 +20,7 @@ from .progress import Meter, Watch
 
 # How long the group waits for a dead member's successor.
 GRACE_S = 1.0
-# An instance counts as running after so long. If its predecessor reported progress it must do so, too, or last longer.
+# The time until an instance counts as running. If its predecessor reported progress it must do so, too, or last longer.
 # An instance without a known pid must last longer, too: its Keeper is slow, or a full disk has refused the note.
 SETTLE_S, SILENT_SETTLE_S = 3.0, 60.0
 LOOP_S = 60.0
@@ -223,7 +223,7 @@ class RunnerMachine:
             instance.meter.heard(instance.watch.heard(data, now), now)
 
     def measured(self, number: int, memory: int) -> None:
-        """An instance's processes hold so many bytes."""
+        """An instance's processes hold ``memory`` bytes."""
         if 0 < self._limits.memory < memory:
             self._kill(self.instances[number], f"took {memory // 10**6} MB, more than --max-memory")
 

@@ -1,6 +1,6 @@
 """The lines on an instance's progress pipe: whether the instance hangs, and its figures. Pure.
 
-``alive [SECONDS [LOOP]]`` promises the same line again within so many seconds. ``done [LOOP]`` takes that back.
+``alive [SECONDS [LOOP]]`` promises the same line again within ``SECONDS``. ``done [LOOP]`` takes that back.
 A program that has promised nothing never counts as hung. ``figures PID JSON`` comes from ``client/figures.py``, and is
 no sign of progress. Other lines are ignored.
 """
@@ -19,7 +19,7 @@ DEFAULT_S = 300.0
 LINE_MAX, LOOPS_MAX = 512, 1_000
 _LINE = re.compile(rb"(?:alive(?: (\d{1,12}(?:\.\d+)?)(?: (.*))?)?|(done)(?: (.*))?)\r?")
 _FIGURES = re.compile(rb"figures (\d+) (.*)")
-# The rates and the lag of a process that is silent for so long no longer count.
+# The time after which the rates and the lag of a silent process no longer count.
 SILENT_S = 5.0
 PROCESSES_MAX = 1_000
 

@@ -207,7 +207,7 @@ class Cluster(Running):
         self._steer(Order(verb="disconnect", targets=[_name(target)]))
 
     def delay(self, target: int | Actor, seconds: float) -> None:
-        """Lets messages reach the target so much later, until ``heal``. For a node: the messages of other nodes."""
+        """Delays messages to the target by ``seconds``, until ``heal``. For a node: the messages of other nodes."""
         self._steer(Order(verb="delay", targets=[_name(target)], delay_ms=round(seconds * 1000), seconds=LASTING_S))
 
     def partition(self, target: int | Actor, *more: int | Actor) -> None:

@@ -23,7 +23,7 @@ from .source import Source
 from .varints import uvarint
 
 STEP_BYTES = 4_096
-# To copy so many bytes costs less than to send a further piece.
+# The size up to which copying costs less than sending a further piece.
 COPIED_MAX = 16_384
 
 Encoder = Callable[[Any, bytearray, list[Buffer]], bytearray]

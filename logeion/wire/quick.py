@@ -109,7 +109,7 @@ class Cursor:
         return self.data[self.skip(size) : self.at]
 
     def skip(self, size: int) -> int:
-        """Go past so many bytes; returns where they begin."""
+        """Skip ``size`` bytes; returns where they begin."""
         at = self.at
         if not 0 <= size <= len(self.data) - at:
             raise UnusualError

@@ -6,7 +6,7 @@ import re
 from typing import NamedTuple
 
 EXCEPTION_BYTES_MAX, TEXT_BYTES_MAX = 200, 1_024
-# A broker takes so many reasons of one request.
+# The maximum number of reasons that a broker takes of one request.
 REQUEST_REASONS_MAX = 1_000
 
 # Control characters, line breaks, changes of the writing direction, and surrogates.
@@ -29,7 +29,7 @@ def bounded(exception: str, text: str) -> Reason:
 
 
 def one_line(text: str, bytes_max: int = TEXT_BYTES_MAX) -> str:
-    """The text as one line that is safe to print, in at most so many bytes of UTF-8."""
+    """The text as one line that is safe to print, in at most ``bytes_max`` bytes of UTF-8."""
     line = _NO_TEXT.sub(" ", text[:bytes_max]).strip()
     data = line.encode()
     if max(len(text), len(data)) <= bytes_max:

@@ -32,7 +32,7 @@ from .errors import CorruptMessageError, DecompressionError, OversizedError
 from .record_decoder import decode
 from .varints import put_varint
 
-# Compiled code holds the GIL, so other threads get a turn after so many records.
+# The number of records after which other threads get a turn. Compiled code holds the GIL.
 _RECORDS_AT_ONCE = 2000
 _ANY_HEADERS = 2**30 - 1
 _decode: Callable[..., tuple[list[Any], int, int]] = decode

@@ -28,7 +28,7 @@ from typing import Any
 ACCEPT, RELEASE, REJECT, RENEW = 1, 2, 3, 4
 # A Queue counts whole milliseconds.
 ROUNDING_S = 0.002
-# Another kill may end the epoch around a Queue's crash, but not around each of so many.
+# Another kill may end the epoch around a Queue's crash, but not around all of ``CRASHES_MIN`` crashes.
 CRASHES_MIN, ALONE = 10, "crashes of a Queue within one leader epoch"
 
 Op = dict[str, Any]

@@ -57,7 +57,7 @@ class FakeCluster(Cluster):
         self.put(tp, build_batch(records, leader_epoch=self.epoch), len(records))
 
     def put(self, tp: TopicPartition, batch: bytes, count: int) -> None:
-        """These bytes are a batch of so many records."""
+        """These bytes are a batch of ``count`` records."""
         self.logs.setdefault(tp, []).append((self.end(tp) + count, batch))
 
     def end(self, tp: TopicPartition) -> int:

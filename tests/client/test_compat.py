@@ -52,7 +52,7 @@ def errors_of(kafka: ModuleType) -> Any:
 
 
 def polled(consumer: Any, count: int) -> list[Any]:
-    """So many records, by polling."""
+    """Poll for ``count`` records."""
     found: list[Any] = []
     deadline = time.monotonic() + 30
     while len(found) < count and time.monotonic() < deadline:

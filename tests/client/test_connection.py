@@ -231,7 +231,7 @@ def test_who_sends_without_answers_is_told_when_the_socket_takes_more(end: bool)
         while connection.writable:  # the peer reads the first, and the system keeps some more
             connection.send_unanswered(METADATA, large)
             sent += 1
-            assert sent < 100, "no socket takes so much"
+            assert sent < 100, "more was sent than a socket can buffer"
             await asyncio.sleep(0.05)
         told: list[int] = []
         tell = functools.partial(told.append, 1)

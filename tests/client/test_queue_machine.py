@@ -64,7 +64,7 @@ def acks(flight: Flight) -> list[tuple[int, ...]]:
 
 
 def running(count: int, fetched: int = 0) -> tuple[WorkerMachine, list[Lock]]:
-    """A worker with so many running jobs, whose program asks for no more."""
+    """A worker with ``count`` running jobs, whose program asks for no more."""
     machine = worker(fetched or count, A)
     answer(machine, only(machine, 0), 0, range(fetched or count))
     machine.askers = 0

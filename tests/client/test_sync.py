@@ -26,7 +26,7 @@ class Order(msgspec.Struct):
 
 
 def count(client: logeion.Client, topic: str, least: int) -> int:
-    """Records in the topic: so many, and those that come within a moment after them."""
+    """Records in the topic: the first ``least``, and those that come within a moment after them."""
     found = 0
     with client.consume(topic, auto_offset_reset="earliest") as records:
         while records.poll(20 if found < least else 0.3) is not None:

@@ -99,7 +99,7 @@ class Member:
         }
 
     def begin_fetch(self, most: int = 500, wait_ms: int = 0) -> None:
-        """Ask for at most so many records."""
+        """Ask for up to ``most`` records."""
         limits = {"max_records": most, "batch_size": most, "share_acquire_mode": apis.RECORD_LIMIT}
         request = apis.ShareFetchRequest(**self._request(), **limits, max_wait_ms=wait_ms, min_bytes=1)
         self.client.send(SHARE_FETCH, 2, request)

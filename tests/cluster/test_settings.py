@@ -84,7 +84,7 @@ def test_one_address_has_as_many_connections_as_all_brokers_were_told(broker: Br
     assert Admin(broker.bootstrap).alter(BROKER, "", ("max.connections.per.ip", SET, "5")) == 0
 
     def kept(count: int) -> int:
-        """How many of so many connections answer."""
+        """How many of ``count`` connections answer."""
         with contextlib.ExitStack() as stack:
             opened = [stack.enter_context(socket.create_connection((host, int(port)), 30)) for _ in range(count)]
             answered = 0

@@ -325,7 +325,7 @@ def test_a_field_is_found_in_json_and_in_values_with_a_schema(users: Users, http
         assert sorted(found) == wanted
     for bad in ("equals=7", f"field={'0.' * 16}0"):
         assert http.get(f"/api/records?topic={topic}&{bad}").status_code == 400
-    # With so many schemas the registry refuses. The download must not look complete then.
+    # The registry refuses this number of schemas. The download must not look complete then.
     ids = [users.registry().register(f"many-{number}", record(f"R{number}"))["id"] for number in range(51)]
     many = filled(users, [prefix(number) for number in ids], 1)
     assert "50 schemas" in http.get(f"/api/records?topic={many}&field=id").json()["error"]

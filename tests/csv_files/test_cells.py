@@ -112,7 +112,7 @@ def test_cells_that_contradict_each_other_are_refused(kind, cells):
         values(kind, *cells)
 
 
-def test_rows_wait_only_so_long_for_the_cell_that_decides(monkeypatch):
+def test_rows_wait_up_to_a_limit_for_the_cell_that_decides(monkeypatch):
     monkeypatch.setattr("logeion.csv.reader.WAITING_MAX", 1000)
     with pytest.raises(CsvError, match=r"^row 2, .*--decimal"):
         values("number", *["1.234"] * 100, "2,5")

@@ -81,7 +81,7 @@ class Chaos:
         self.keys: list[tuple[str, list[str] | None]] = []
 
     def inject(self, names: Sequence[str], *, count: int = 0, minutes: float = 0.0) -> None:
-        """So many faults, or so many minutes of them."""
+        """Inject ``count`` faults, or inject faults for ``minutes``."""
         began = self._began = time.monotonic()
         weights = [WEIGHTS.get(name, 1) for name in names]
         combine = minutes > 0 and len(names) > 1
@@ -163,7 +163,7 @@ def _ms(seconds: float) -> float:
 def under_faults(
     cluster: Cluster, folder: Path, topic: str, faults: dict[str, int], seed: int, per_second: float
 ) -> Outcome:
-    """A new topic under load, and so many of each fault. Fails unless the checker finds the history valid."""
+    """A new topic under load, and the requested faults. Fails unless the checker finds the history valid."""
     create_replicated(cluster, topic, 2)
     chaos = Chaos(cluster, Run(cluster, folder, topic, 2), seed)
     injections = [partial(chaos.inject, [name], count=count) for name, count in faults.items()]

@@ -23,7 +23,7 @@ from logeion.wire.errors import LogeionError
 from logeion.wire.records import batch_records
 from tests.harness.loads.common import read_value
 
-# A truncation goes back to the watermark: what lies so many batches behind the end is out of its reach.
+# A truncation goes back to the watermark: what lies ``KEPT`` batches behind the end is out of its reach.
 KEPT = 4_000
 METADATA = "__cluster_metadata-0"
 BATCH_MAX = 64 << 20

@@ -47,7 +47,7 @@ def begin_at_zero(bootstrap: str, group: str, topic: str, partitions: int) -> No
 
 
 def fill(directory: Path, groups: int, topic_id: str = "") -> None:
-    """Positions of so many groups, written as their Coordinators would have, into the log of a stopped broker."""
+    """Positions of a number of groups, written as their Coordinators would have, into the log of a stopped broker."""
     log = Log.open(directory, LogConfig.from_topic({"cleanup.policy": "compact"}), files=Files(), now_ms=0)
     log.become_leader(1)
     now = time.time_ns() // 1_000_000

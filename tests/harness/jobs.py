@@ -31,7 +31,7 @@ class JobRunner(Command):
         return read(self.folder / "state" / f"{self.name}.{self.host}" / "status.json", RunnerStatus)
 
     def instance(self, number: int, *states: str, restarts: int = 0) -> InstanceStatus:
-        """This instance, once it has been restarted so often and is in one of these states, or else has a process."""
+        """This instance, once it has had ``restarts`` restarts and is in one of these states, or else has a process."""
 
         def found() -> InstanceStatus | None:
             status = self.status()

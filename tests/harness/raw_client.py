@@ -119,7 +119,7 @@ class RawClient(Connection):
             time.sleep(0.002)
 
     def create_topics(self, topics: Mapping[str, int], within_s: float = 60.0) -> None:
-        """Creates topics with so many partitions and one replica, in one request. Tries again like `create_topic`."""
+        """Creates topics with the given partitions and one replica, in one request. Tries again like `create_topic`."""
         deadline = time.monotonic() + within_s
         while True:
             each = (text(topic) + struct.pack(">ihii", count, 1, 0, 0) for topic, count in topics.items())

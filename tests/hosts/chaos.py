@@ -53,7 +53,7 @@ DECK = dict.fromkeys(FAULTS, 1) | CARDS
 PARTITIONS = 3
 # Hosts and voters, for the seed to choose from.
 SHAPES = ((4, 3), (3, 3), (5, 5), (5, 3))
-# One round of so many has two replicas.
+# One round in ``TWO_REPLICAS`` has two replicas.
 TWO_REPLICAS = 4
 # The milliseconds of a sync, for the rounds in turn. 0 is a quick disk.
 SYNC_MS = (0, 2, 0, 10)
@@ -64,7 +64,7 @@ ANY_CLOCK = {"retention.ms": "-1", "message.timestamp.after.max.ms": str(2**63 -
 TOPIC = {"segment.ms": "4000"} | ANY_CLOCK
 # The sandbox reports each round in this file of its folder.
 ROUNDS_FILE = "rounds.jsonl"
-# A published run has at least so many minutes, and the defaults of all options but these.
+# The minimum length of a published run, and the options that may differ from their defaults.
 PUBLISHED_MINUTES, MAY_DIFFER = 10, ("minutes", "seed", "hosts", "voters", "keep", "or_processes")
 
 
@@ -87,7 +87,7 @@ class Round(Chaos):
         self.interrupted = False
 
     def play(self, names: Iterator[str], seconds: float, per_second: float) -> None:
-        """Inject these faults for at most so long, and judge. The result is ``outcome``."""
+        """Inject these faults for at most ``seconds``, and judge. The result is ``outcome``."""
         try:
             configs = TOPIC | ({"min.insync.replicas": "1"} if self.replicas == 2 else {})
             create_topic(self.cluster.bootstrap, self.run.topic, PARTITIONS, self.replicas, configs)
@@ -233,7 +233,7 @@ def options(arguments: list[str]) -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--minutes", type=float, default=10.0)
     parser.add_argument("--round-seconds", type=float, default=ROUND_S, help="how often the run is judged")
-    parser.add_argument("--count", type=int, default=0, help="so many faults in one round, instead of minutes")
+    parser.add_argument("--count", type=int, default=0, help="the number of faults in one round, instead of minutes")
     parser.add_argument("--faults", type=lambda text: text.split(","), default=[], help=f"of {', '.join(DECK)}")
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--hosts", type=int, choices=(0, *results.HOSTS), default=3, help="0: the seed chooses")

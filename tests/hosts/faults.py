@@ -42,7 +42,7 @@ LATE_S = (3.0, 6.0)
 HANG_S = 10.0
 # Clients must go on so soon after a host was cut off. Before that, they get some time to recover from earlier faults.
 CUT_OFF_S, RECOVER_S = 30.0, 15.0
-# aiokafka's consumer waits so long for a fetch that a host has lost, and meanwhile sends that host no other.
+# How long aiokafka's consumer waits for a fetch that a host has lost. Meanwhile it sends that host no other.
 LOST_FETCH_S = 40.0
 HANGS = ("voter_hangs", "voter_disk_hangs", "broker_hangs", "broker_disk_hangs")
 BAD_COPIES = tuple(f"power_all_{harm}" for harm in ("cut_short", "flipped", "emptied", "rolled_back"))

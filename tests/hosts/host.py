@@ -32,7 +32,7 @@ while :; do "$@" </dev/null; echo "init: the service ended with $?"; sleep 0.3; 
 """
 # Without cached bytecode, each boot would compile the product again.
 ENVIRONMENT = {"PYTHONPATH": str(ROOT / "tests/hosts/site"), "PYTHONDONTWRITEBYTECODE": "", "TMPDIR": "/dev/shm"}
-# A slow host runs for so long, and then stands still for a multiple of that.
+# How long a slow host runs before it stands still for a multiple of that time.
 SLICE_S = 0.01
 
 

@@ -91,7 +91,7 @@ def patched(plant: Plant) -> dict[str, str]:
 
 
 def attempt(name: str, count: int) -> bool:
-    """Whether so many faults catch this bug."""
+    """Whether ``count`` faults catch this bug."""
     with tempfile.TemporaryDirectory(prefix="logeion-plant-") as folder:
         source = Path(folder, "source")
         shutil.copytree(ROOT / "logeion", source / "logeion")

@@ -69,7 +69,7 @@ def test_a_log_at_rest_is_closed_without_a_write_and_opens_whole(tmp_path: Path)
     again.close()
 
 
-def test_only_so_many_logs_are_open_and_those_in_use_stay(tmp_path: Path) -> None:
+def test_open_logs_are_limited_and_those_in_use_stay(tmp_path: Path) -> None:
     files, open_logs = OwnFiles(), OpenLogs(3)
     logs = [opened(tmp_path / f"orders-{number}", files, "os") for number in range(10)]
     for log in logs:

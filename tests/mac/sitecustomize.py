@@ -32,7 +32,7 @@ MISSING = {
         "TCP_WINDOW_CLAMP TCP_CONGESTION AF_NETLINK AF_PACKET AF_VSOCK AF_ALG"
     ),
 }
-# A socket address of macOS has room for so many bytes and a zero.
+# The maximum number of bytes in a socket address of macOS, without the final zero.
 SOCKET_NAME_MAX = 103
 FILE_EVENTS = ("open", "os.listdir", "os.scandir")
 SOCKET_EVENTS = ("socket.bind", "socket.connect")

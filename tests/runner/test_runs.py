@@ -110,7 +110,7 @@ def members(client: logeion.Client, group: str) -> dict[str | None, tuple[str, i
 
 
 def shared(client: logeion.Client, runner: JobRunner, *counts: int) -> dict[str | None, tuple[str, int]]:
-    """The members of the job's group, once they have so many partitions."""
+    """The members of the job's group, once they have these numbers of partitions."""
 
     def found() -> object:
         now = members(client, runner.name)

@@ -58,33 +58,33 @@ CALM_S = 40.0
 # Busy workers get this long before the first fault, so that it finds their logs in the journal.
 WARM_UP_S = 0.3
 CHUNK = 25
-# A test gives up on a rare event after so many seeds.
+# The maximum number of seeds that a test searches for a rare event.
 SEARCHED_MAX = 300
 # The timeout of a test of many seeds. It allows for a busy machine: `STEPS_MAX` ends a world that is stuck.
 SEEDS_TIMEOUT_S = 900
-# One seed of so many is a seesaw: what only a truncation before another election shows, the others hardly see.
+# One seed in ``SEESAW`` is a seesaw: what only a truncation before another election shows, the others hardly see.
 SEESAW = 8
-# One of so many is hunted.
+# One seed in ``HUNTED`` is hunted.
 HUNTED = 32
-# In one of so many the quorum's voters come and go. Once all is whole nobody may stand for so long.
+# In one seed of ``MOVING``, the quorum's voters come and go. Once all is whole nobody may stand for ``QUIET_S``.
 MOVING = 16
 QUIET_S = 4.0
-# In one of so many, clients talk to gateways.
+# In one seed of ``GATEWAYS``, clients talk to gateways.
 GATEWAYS = 16
-# One of so many has consumer groups.
+# One seed in ``GROUPS`` has consumer groups.
 GROUPS = 16
-# In one of so many, a disk comes back damaged or rolled back.
+# In one seed of ``BAD_DISK``, a disk comes back damaged or rolled back.
 BAD_DISK = 8
-# In one of so many, a host, a disk or a process hangs for long.
+# In one seed of ``HANGS``, a host, a disk or a process hangs for long.
 HANGS = 16
-# In one of so many, workers and Nodes get little CPU.
+# In one seed of ``STARVES``, workers and Nodes get little CPU.
 STARVES = 64
 # Nodes and voters. The nodes with the highest numbers have no vote.
 SHAPES = ((3, 1), (3, 1), (3, 3), (3, 3), (3, 3), (4, 1), (4, 3), (4, 3), (5, 3), (5, 5), (6, 5))
 
 # A seed fills several journals, and has appends that are too large for them.
 SIZES = ((journal, "FULL_BYTES", 4096), (journal, "STEP_BYTES", 1024), (journal_links, "ENTRY_BYTES", 1024))
-# Where clients talk to gateways, watches end and are renewed after so many notices.
+# The number of notices after which watches end and are renewed, where clients talk to gateways.
 NOTICES = 4
 # What takes longer in real life than a seed has.
 TIMES = ((BY_NODE, "offline_s", 3.0), (index_actor, "FIRST_UPKEEP_S", 0.7))
@@ -533,7 +533,7 @@ def chunks(start: int, seeds: int, step: int = 1) -> list[tuple[int, int, int]]:
 
 @contextlib.contextmanager
 def workers(jobs: int) -> Iterator[object]:
-    """``map`` over so many processes. They are replaced now and then, because each world leaves memory behind."""
+    """``map`` over ``jobs`` processes. They are replaced now and then, because each world leaves memory behind."""
     with multiprocessing.get_context("fork").Pool(jobs, maxtasksperchild=8) as pool:
         yield pool.imap
 
@@ -558,7 +558,7 @@ def main(arguments: Sequence[str] | None = None, worlds: type[ClusterWorld] = Cl
     parser = argparse.ArgumentParser(description=about, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--seeds", type=int, default=1000)
     parser.add_argument("--start", type=int, default=0, help="the first seed")
-    parser.add_argument("--step", type=int, default=1, help="each so many only: the seeds of one class")
+    parser.add_argument("--step", type=int, default=1, help="the distance between seeds, to run only one class")
     parser.add_argument("--jobs", type=int, default=1)
     parser.add_argument("--keep", action="store_true", help="publish the result in bench/results")
     parser.add_argument("--go-on", action="store_true", help="do not stop at the first seed that fails")

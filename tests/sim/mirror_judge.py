@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 MIRROR = "move"
 # The key of each record that a client writes here.
 OWN_KEY = b"here"
-# For so long a promotion watches the source in these worlds.
+# How long a promotion watches the source in these worlds.
 QUIET_S = 0.2
 
 

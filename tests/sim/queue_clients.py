@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 DELETE_RECORDS, SHARE_FETCH, SHARE_ACKNOWLEDGE = 21, 78, 79
 # How long an idle worker's fetch waits, and how much longer the worker waits for the answer.
 IDLE_MS, ANSWER_S = 400, 0.5
-# Each record with so many offsets between them fails in all attempts.
+# The distance in offsets between the records that fail in all attempts.
 POISON_EVERY = 9
 NO_LOCK = errors.InvalidRecordStateError.code
 

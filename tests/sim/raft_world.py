@@ -473,7 +473,7 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--seeds", type=int, default=1000)
     parser.add_argument("--start", type=int, default=0)
     parser.add_argument("--voters", type=int, choices=[1, 3, 5])
-    parser.add_argument("--seconds", type=float, default=float("inf"), help="stop cleanly after so long")
+    parser.add_argument("--seconds", type=float, default=float("inf"), help="stop cleanly after this time")
     parser.add_argument("--trace", action="store_true")
     options = parser.parse_args(arguments)
     began = time.monotonic()

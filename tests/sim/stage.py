@@ -105,7 +105,7 @@ class Stage(ClusterWorld):
             self.run_until(condition, limit, what, every=1)
 
     def pause(self, seconds: float) -> None:
-        """Let so much time pass."""
+        """Let ``seconds`` pass."""
         self.run(self.engine.time + seconds)
 
     def settle(self) -> None:
@@ -127,7 +127,7 @@ class Stage(ClusterWorld):
         return self.add_producer(self.key, pace=FAR, until=0.0)
 
     def give(self, producer: Producer, batches: int = 1) -> None:
-        """Hand it so many batches of one record."""
+        """Hand it this number of batches of one record."""
         for _ in range(batches):
             batch = self.batch(producer.producer_id, producer.sequence, 1)
             producer.waiting.append((producer.sequence, batch))
@@ -172,7 +172,7 @@ class Stage(ClusterWorld):
         self.network.block([(node, other), (other, node)])
 
     def hold(self, sender: Process, receiver: Process, seconds: float) -> None:
-        """All that the sender says to the receiver from now on arrives after so long, at the earliest."""
+        """All that the sender says to the receiver from now on arrives after ``seconds``, at the earliest."""
         for port in sender.ports:
             if port.other is receiver:
                 port.delay(seconds)

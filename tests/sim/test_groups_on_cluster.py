@@ -61,7 +61,7 @@ class Scene:
         return member
 
     def commits(self, count: int) -> None:
-        """Wait until so many more commits are acknowledged."""
+        """Wait until ``count`` more commits are acknowledged."""
         wanted = self.judge.acks + count
         self.wait(lambda: self.judge.acks >= wanted)
 

@@ -31,7 +31,7 @@ SETTINGS = QueueSettings(offset_reset="earliest", lock_ms=1000, dead_letter_topi
 
 
 class QueueStage(TransactionStage, QueueWorld):
-    """One partition with so many jobs, each in a batch of its own. ``changes`` are to the group's settings.
+    """One partition with a number of jobs, each in a batch of its own. ``changes`` are to the group's settings.
 
     Of three nodes, the first is the only voter, the second leads the jobs, and the third leads the state log.
     """

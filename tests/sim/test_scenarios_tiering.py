@@ -42,7 +42,7 @@ class TieringStage(TransactionStage, TieringWorld):
         self.send(producer, batches)
 
     def offload(self, batches: int = 0) -> None:
-        """Write so many batches, and wait until the leader's disk has none."""
+        """Write this number of batches, and wait until the leader's disk has none."""
         self.write(batches)
         self.wait(lambda: self.first_segment(self.truth.newest.leader, self.truth) == self.truth.end)
 

@@ -69,7 +69,7 @@ class Client(Producer):
         assert stage.do(self, self._initialise())
 
     def open(self, batches: int = 1) -> None:
-        """Begin a transaction, and send so many batches in it."""
+        """Begin a transaction, and send this number of batches in it."""
         self.transaction = self.judge.begin(self.transactional_id)
         assert self.bumps or self.world.do(self, self._add([self.world.truth]))
         for _ in range(batches):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 LIST_OFFSETS, DELETE_RECORDS = 2, 21
 ANSWER_S = 1.0
-# For so long a follower outside the ISR may keep a reader.
+# How long a follower outside the ISR may keep a reader.
 KEPT_S = 1.3
 
 

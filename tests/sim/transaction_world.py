@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 
 # Nodes, replicas and voters by the remainder of the seed. A larger world takes several times as long.
 SHAPES = ((3, 3, 3), (1, 1, 1), (2, 1, 1), (1, 1, 1), (2, 2, 1), (1, 1, 1), (2, 2, 1), (1, 1, 1))
-# In one world of so many, transactions commit the offsets of groups too.
+# In one world of ``WITH_OFFSETS``, transactions commit the offsets of groups too.
 WITH_OFFSETS = 5
 FAULTY_S = 2.0
 

@@ -49,7 +49,7 @@ from tests.wire.samples import SLOTS, frame, message_class, random_message
 TARGET, GOOD = "target", "good"
 # What is obeyed rather than refused is no damaged request: one of these seeds names the one node there is.
 UNREGISTER_BROKER, NODE = struct.pack(">h", 64), 1
-# A frame without an answer after so many seconds waits for something; its connection is closed.
+# A frame without an answer after ``PATIENCE_S`` seconds waits for something; its connection is closed.
 PATIENCE_S = 0.05
 GROWTH_MAX = 32 << 20
 # Shares of the frames: Produce requests with a batch, undamaged ones with random fields, and those sent in part only.

@@ -173,7 +173,7 @@ class Sending(Workload):
 
 
 def run(cluster: Cluster, name: str, *, kills: int, seed: int) -> Outcome:
-    """Kill the leader so many times while the client sends; AssertionError if anything is lost, doubled or moved."""
+    """Kill the leader ``kills`` times while the client sends; AssertionError if anything is lost, doubled or moved."""
     sending = Sending(cluster, name, seed)
     return soak(sending, [sending.kill_leader] * kills)
 

@@ -32,7 +32,7 @@ from tests.soak.kills import Victim, kill, main
 NODES, WORKERS, PARTITIONS, DELIVERY_LIMIT = 3, 3, 2, 4
 TOPIC, LETTERS, GROUP, ORIGIN = "jobs", "dlq.jobs", "mail", "__dlq.errors."
 PROGRESS_S = 90.0
-# Every so often some jobs are sent, and the nodes are asked for their leader epochs.
+# The interval at which jobs are sent and the nodes are asked for their leader epochs, and the number of jobs.
 ROUND_S, ROUND_JOBS = 0.1, 5
 # A process may end this long after its signal was sent.
 DYING_S = 0.2
@@ -113,7 +113,7 @@ class Jobs(Workload):
         return [f"{TOPIC}-{number}" for number in range(PARTITIONS)]
 
     def _wait_for(self, answers: int) -> None:
-        """Until the workers have got so many more confirmations."""
+        """Until the workers have got this number of further confirmations."""
 
         def confirmed() -> int:
             for worker in self.workers:

@@ -34,8 +34,8 @@ from tests.soak.kills import Victim, kill, main
 
 NODES, PARTITIONS, KEYS, FOLDERS = 3, 4, 60, 4
 PROGRESS_S = 120.0
-# An instance pauses after each order, and the input stays so many orders ahead of each task. A task that reached the
-# end of one input would go on with the others, and the order of its records would depend on chance.
+# An instance pauses after each order, and the input stays a fixed number of orders ahead of each task. A task that
+# reached the end of one input would go on with the others, and the order of its records would depend on chance.
 PAUSE_S, LEAD = 0.02, 800
 DISTURBED, UNDISTURBED = "killed", "calm"
 ENVIRONMENT = {"LOGEION_NODE__WORKERS": "1"}

@@ -159,7 +159,7 @@ def test_a_replica_is_added_to_a_partition_with_75_000_producer_ids(tmp_path: Pa
         run("topic", "create", "t", "-r", 1, "-c", f"segment.bytes={2**20}", "-b", site.bootstrap)
         send(site, VALUES[:2])
         old = site.partition("t").leader
-        # Writing the batches of so many producers would take minutes.
+        # Writing the batches of all these producers would take minutes.
         site.stop(old)
         (site.folder_of(old, "t-0") / f"{1:020}{names.SNAPSHOT}").write_bytes(snapshot)
         site.start(old)

@@ -14,7 +14,7 @@ from .roles import LONG_AGO, Follower, Role
 VOTE_WAITS_MAX = 4
 # A timer that is later than this shows that the voter has not run.
 LATE_S = 0.05
-# The timeouts of such a voter grow by so many times its lateness, up to a limit. That time then fades.
+# The timeouts of such a voter grow by its lateness times this factor, up to a limit. That time then fades.
 SLACK_FACTOR, SLACK_MAX_S, SLACK_HALF_LIFE_S = 4.0, 5.0, 20.0
 
 

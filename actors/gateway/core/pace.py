@@ -18,7 +18,7 @@ Ordered = TypeVar("Ordered", bound=Any)
 
 # How long one request may work in one turn of the loop.
 STEP_S = 0.003
-# A request with at most so many array elements is small. A small Produce or Fetch runs in one step, without a task.
+# The maximum number of array elements in a small request. A small Produce or Fetch runs in one step, without a task.
 SMALL: Final = 256
 SORTED_AT_ONCE = 4_096
 

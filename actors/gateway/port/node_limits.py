@@ -25,11 +25,11 @@ from .quotas import Buckets
 # The names of counts. The connections of one address are counted under that address.
 CONNECTIONS, SHARE_SESSIONS = "connections", "share sessions"
 
-# The use of quotas is collected for so long. Counts are reported in the loop's next turn.
+# How long the use of quotas is collected. Counts are reported in the loop's next turn.
 REPORT_S = 0.02
 # The longest wait for another Gateway, and the longest pause between two attempts to dial it.
 ANSWER_S, DIAL_S = 1.0, 0.05
-# So many connections of another Gateway may be unreported: what it accepts in a few turns of its loop.
+# The maximum number of unreported connections of another Gateway: what it accepts in a few turns of its loop.
 UNREPORTED = 256
 # The most claims that wait. Further ones are refused.
 CLAIMS_MAX = 1_024

@@ -17,7 +17,7 @@ USER, CLIENT_ID, IP = "user", "client-id", "ip"
 PRODUCE_RATE, FETCH_RATE = "producer_byte_rate", "consumer_byte_rate"
 REQUEST_TIME, CONNECTION_RATE = "request_percentage", "connection_creation_rate"
 
-# A rested client may use so many seconds of its quota at once. A client that starts opens several connections.
+# How many seconds of its quota an idle client may use at once. A client that starts opens several connections.
 BURST_S, CONNECTION_BURST_S = 1.0, 10.0
 # The most buckets. Clients choose their ids, so the bucket that was unused for the longest time is forgotten.
 BUCKETS_MAX = 50_000
@@ -62,7 +62,7 @@ class Buckets:
         self._on_taken = on_taken
 
     def take(self, bucket: Bucket, amount: float, now: float, longest_s: float = float("inf")) -> None:
-        """A client of this gateway uses so much of a quota."""
+        """A client of this gateway uses ``amount`` of a quota."""
         if seconds := bucket.take(amount, now, longest_s):
             self._on_taken(bucket.id, seconds)
 

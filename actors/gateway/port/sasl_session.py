@@ -107,7 +107,7 @@ class SaslSession:
         )
 
     def _admit(self, user: str, valid_ms: int = 0) -> None:
-        """The client has proved to be this user, with a credential that is valid for so long (0: for ever)."""
+        """The client has proved to be this user, with a credential that is valid for ``valid_ms`` (0: for ever)."""
         if self.user and user != self.user:
             raise SaslAuthenticationFailedError("a re-authentication cannot change the user")
         self.user, self._thread = user, self._identities.again_thread

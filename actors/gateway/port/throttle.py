@@ -32,7 +32,7 @@ _METADATA_TELLS_SINCE, _BODY_AT = 3, 8
 REQUEST_PAUSE_S = 1.0
 # How often a paused connection looks whether its quotas have changed.
 LOOK_S = 1.0
-# A paused connection is not read, so the client's end would go unnoticed. After so long a pause it is closed.
+# A paused connection is not read, so the client's end would go unnoticed. A pause of this length closes it.
 LONGEST_S = 300.0
 
 

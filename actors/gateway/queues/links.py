@@ -36,7 +36,7 @@ START_S, ANSWER_S = 5.0, 10.0
 # The pause between two dials grows from the first to the longest. After ``REMIND_S`` Node is asked again, because
 # Node drops the request while it knows less of the metadata than this gateway.
 FIRST_PAUSE_S, LONGEST_PAUSE_S, REMIND_S = 0.004, 0.1, 0.05
-# So many waiting fetches are woken by each answer that promises more records.
+# How many waiting fetches are woken by each answer that promises more records.
 WOKEN_BY_MORE = 2
 
 _PROBE = m.Ping()

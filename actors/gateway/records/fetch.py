@@ -75,7 +75,7 @@ READ_COMMITTED: Final = 1
 # The most partitions with records in one response. Each holds a file open until its records are sent.
 SLICES_MAX: Final = 2_048
 
-# A response that has so many bytes takes further records from files: a slow client would hold them in memory.
+# The response size from which further records come from files: a slow client would hold them in memory.
 FROM_MEMORY_MAX: Final = 1024 * 1024
 
 # The least time to confirm that this node leads, even if the client's own wait ends sooner.

@@ -35,7 +35,8 @@ from .wait_lists import WaitingFetch
 PROMPT = (FindOffset, FindEpochEnd, DescribeLog)
 
 # The news of a new leader can overtake the old leader's last answers. A batch without a producer id would then fail,
-# and its client would write it again. So a link with such a batch looks so often for the answers before it leaves.
+# and its client would write it again.
+# So a link with such a batch looks ``DEPOSED_LOOKS`` times for the answers before it leaves.
 DEPOSED_LOOKS, DEPOSED_LOOK_S = 10, 0.002
 
 

@@ -17,7 +17,7 @@ from .sources import Source
 
 # How often a slice is taken if its segment is replaced meanwhile.
 SLICE_ATTEMPTS = 3
-# A fetch passes over at most so many slices of padding, each with at most so many batches.
+# The maximum number of slices of padding that a fetch skips, and of batches in each.
 PADDING_MAX = 64
 
 

@@ -35,7 +35,7 @@ class Tail:
         self.end: int = -1
         self.bases: list[int] = []
         self.batches: list[bytes] = []
-        # So many batches belong to the older generation.
+        # How many batches belong to the older generation.
         self.old: int = 0
 
     def read(self, epoch: int, offset: int, end: int, limit: int) -> bytes:

@@ -26,7 +26,7 @@ log: logging.Logger = logging.getLogger(__name__)
 
 # The downloads under way: of all callers, and of one caller.
 DOWNLOADS_MAX = (4, 2)
-# A piece ends after so many bytes, of which each searched record and each batch counts as some.
+# The size of a piece in bytes, and the bytes counted for each searched record and each batch.
 PIECE_BYTES, RECORD_COST = 262_144, 128
 # The time for one piece. A user's quota may make the client wait.
 PIECE_S = 60.0

@@ -115,7 +115,7 @@ def _actor(name: str, trees: Sequence[NodeTree], controller: int) -> ActorDetail
 
 
 def fault_of(order: Order, targets: list[Target], nodes: int, *, chaos: bool, name: str, now_ms: int) -> Fault:
-    """The fault for an order with these targets, in a cluster of so many nodes. Raises ``HttpError``."""
+    """The fault for an order with these targets, in a cluster of the given size. Raises ``HttpError``."""
     verb, whole = order.verb, sum(not target.actor for target in targets)
     if bool(targets) == (verb == "heal"):
         raise HttpError(400, "heal takes no target" if targets else f"{verb} needs a target", LISTS)

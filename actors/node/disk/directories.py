@@ -28,7 +28,7 @@ FAILED = FAILED_LOG
 # In the name of a stray whose ``partition.metadata`` cannot be read.
 UNKNOWN_ID = "0" * 32
 _NAMED = re.compile(r"([0-9a-f]{32})-\d+\.(?:stray|failed)$")
-# So much of a topic's name fits into the name of a stray.
+# The maximum length of a topic's name within the name of a stray.
 _TOPIC_MAX = 180
 _PARTITION = re.compile(r"([a-zA-Z0-9._-]{1,249})-(\d{1,9})", re.ASCII)
 _OURS = frozenset(("__cluster_metadata-0",))

@@ -17,7 +17,8 @@ log: logging.Logger = logging.getLogger(__name__)
 NAME = "disk-probe"
 # The pause between two probes is this part of the limit.
 PAUSE = 0.25
-# The limit is split into so many waits. A time in which the whole process was stopped then uses up only one.
+# The number of waits into which the limit is split.
+# A time in which the whole process was stopped then uses up only one.
 WAITS = 4
 
 

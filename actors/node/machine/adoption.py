@@ -29,7 +29,7 @@ LATE_S = 0.1
 START_S = 5.0
 # How often a killed actor gets more time because its worker is still ending other actors.
 QUEUED_MAX = 10
-# From so many actors on their way out, leaders that give way are not closed cleanly: each close takes several syncs.
+# Once this number of actors are stopping, leaders that give way are not closed cleanly: each close takes several syncs.
 CROWD = 32
 IN_THE_WAY = "Node has asked for another incarnation"
 

@@ -9,15 +9,15 @@ from collections.abc import Iterable
 
 from ... import messages as m
 
-# A report counts for so long.
+# How long a report is valid.
 FRESH_S = 5.0
 # A worker gives up a leader from this load on.
 BUSY = 0.6
-# A move must lower the higher load of the two workers by at least so much.
+# The minimum by which a move must lower the higher load of the two workers.
 GAIN = 0.1
 # A move pauses a partition, so a node makes at most one in this time.
 REST_S = 30.0
-# When a new actor needs a place, a whole core's work weighs as much as so many idle actors.
+# The number of idle actors that weigh as much as a whole core's work when a new actor is placed.
 CORE_ACTORS = 100
 
 
@@ -34,7 +34,7 @@ class Balance:
         return load if now < at + FRESH_S else 0.0
 
     def weight(self, worker: str, actors: int, now: float) -> float:
-        """How much a worker with so many actors has to do."""
+        """How much a worker with this number of actors has to do."""
         return actors + CORE_ACTORS * self.load(worker, now)
 
     def reported(self, worker: str, report: m.WorkerBusy, others: Iterable[str], now: float) -> str | None:

@@ -27,7 +27,7 @@ TICK_S = 0.1
 SUSPECT_S = 0.5
 ROUTINE_S = 1.0
 KILL_AGAIN_S = 5.0
-# How often Node looks at a process that owes an answer. So many looks fit into ``SUSPECT_S``.
+# How often Node looks at a process that owes an answer, and how many looks fit into ``SUSPECT_S``.
 LOOK_S, IDLE_LOOKS = 0.15, 3
 AT_WORK_S = 5.0
 

@@ -10,7 +10,7 @@ from .removal import Directories
 from .starts import Starts
 from .state import NodeState
 
-# After so many failed starts in a row, the log has damage that a repair does not find.
+# The number of failed starts in a row which shows that the log has damage that a repair does not find.
 HOPELESS_STARTS = 3
 # The pause after the first repair that has failed.
 REPAIR_AGAIN_S = 0.2

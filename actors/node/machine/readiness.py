@@ -42,7 +42,7 @@ class Readiness:
         return next(self._of_the_node(), None) is None and self._nobody_lags()
 
     def may_announce(self, nodes: int, now: float) -> bool:
-        """Whether the command may tell its user that a cluster of so many nodes is ready.
+        """Whether the command may tell its user that a cluster of the given size is ready.
 
         Some clients fail at a partition without a leader. So the command waits for the leaders that are about to be
         elected, but not for a node that is away.

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from ...messages import BLOCKED_S, LimitReached
 
-# A limit without a report for so long blocks nobody any more. Clients pause for up to 36 s between two attempts.
+# How long a limit counts as blocking after its last report. Clients pause for up to 36 s between two attempts.
 QUIET_S = 40.0
 
 

@@ -12,7 +12,7 @@ from ...component import Component
 
 log: logging.Logger = logging.getLogger("logeion.actors.node.events")
 
-# So many lines are written in each period, and so many events wait at most.
+# The number of lines written in each period, the period, and the maximum number of waiting events.
 LINES, PERIOD_S, WAITING_MAX = 20, 0.05, 4_000
 _LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 

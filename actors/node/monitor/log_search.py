@@ -18,7 +18,7 @@ from ... import messages as m
 from ...lanes.lane import LaneError
 from ...storage.remote_view import RemoteReadError, RemoteReads
 
-# A search waits so long for the store in all.
+# The maximum total time that a search waits for the store.
 STORE_S = 3.0
 
 

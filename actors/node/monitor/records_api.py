@@ -24,9 +24,9 @@ from .schemas_api import SchemasApi
 from .service import Monitor
 from .user_rights import UserRights
 
-# One request searches so many partitions, and shows so many bytes of one key or value.
+# The maximum number of partitions that one request searches, and of bytes that it shows of one key or value.
 PARTITIONS_MAX, WHOLE_BYTES = 64, 2 * 2**20
-# A list of records shows so many.
+# The maximum number of bytes of one key or value in a list of records.
 LISTED_BYTES = 256
 # The records that all partitions together send for one request.
 GATHERED_MAX = 4_000

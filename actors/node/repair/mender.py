@@ -23,9 +23,9 @@ from .copies import Copies, Copy
 from .scrubber import has_topic_id
 
 ASK_S = 10.0
-# A log that has holes after so many rounds of patches is on a disk that goes on damaging it.
+# The maximum number of rounds of patches. A log that still has holes is on a disk that goes on damaging it.
 ROUNDS = 4
-# The pause after a failed attempt is so many times as long as its scrub, which runs at full speed.
+# The pause after a failed attempt, as a multiple of the duration of its scrub, which runs at full speed.
 PAUSES = 10
 # How many damaged places an error names.
 NAMED = 3

@@ -26,7 +26,7 @@ from .mender import ASK_S, Mender
 from .scrubber import Scrubber, has_topic_id
 
 REPAIRS_MAX = 2
-# So many logs are read at a time because a read has failed, each at most once in this time.
+# The maximum number of logs checked at a time after failed reads, and the minimum interval for each log.
 SUSPECTS_MAX, SUSPECT_AGAIN_S = 4, 5.0
 
 

@@ -22,7 +22,7 @@ from . import reserve
 T = TypeVar("T")
 
 LARGE_BYTES = 8 * 1024 * 1024
-# So many files are freed at a time. The caller itself waits for any further file.
+# The maximum number of files that are freed at a time. The caller itself waits for any further file.
 _thread_slots = threading.Semaphore(32)
 
 

@@ -11,7 +11,7 @@ from typing import Any
 
 from ...lanes.lane import run_as
 
-# So many jobs run at a time, and so many of them may be jobs for which no client waits.
+# The maximum number of jobs that run at a time, and of those among them for which no client waits.
 THREADS, BACKGROUND = 8, 2
 
 

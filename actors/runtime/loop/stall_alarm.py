@@ -22,7 +22,7 @@ LATE_S = 0.05
 class StallAlarm(Component):
     """Calls ``due`` on the way to a deadline and at it; ``due`` sets the alarm again.
 
-    ``stalled(seconds)`` is called as soon as a stall shows. The owner then moves its deadlines by so much.
+    ``stalled(seconds)`` is called as soon as a stall shows. The owner then moves its deadlines by ``seconds``.
     """
 
     def __init__(

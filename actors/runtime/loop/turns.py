@@ -17,7 +17,8 @@ _NEWEST_PYTHON: Final = (3, 14)
 _EPOLLIN: Final = 1
 _EPOLLOUT: Final = 4
 _WAIT_MAX_S: Final = 3600.0
-# Cancelled timers are removed whenever there are twice as many timers as after the last time, and at least so many.
+# Cancelled timers are removed whenever there are twice as many timers as after the last time, and at least
+# ``_SWEEP_MIN``.
 _SWEEP_MIN: Final = 128
 
 

@@ -17,17 +17,19 @@ from logeion import host
 CHECK_S = 30.0
 # Python looks for cycles after 700 new objects by default. That is after every few starts of an actor.
 YOUNG = 5_000
-# After so many collections of the youngest objects their survivors are looked at again. Each adds about 5 ms to that.
+# The number of collections of the youngest objects after which their survivors are looked at again.
+# Each adds about 5 ms to that.
 MIDDLE = 2
 # The same for a full collection.
 OLD, NEVER = 10, 2**30
-# A full collection is due after a growth by so many blocks, and by this share of what the process has allocated itself.
+# A full collection is due after a growth by ``BLOCKS_MIN`` blocks, and by this share of what the process has allocated
+# itself.
 BLOCKS_MIN, GROWTH = 2_000, 0.25
 # The share of the time that full collections may take.
 TIME_SHARE = 0.0005
-# A full collection of so many blocks takes about 50 ms.
+# The number of blocks from which a process counts as large. Their full collection takes about 50 ms.
 LARGE_BLOCKS = 250_000
-# A large process puts a full collection off for so long, or until it has grown by so many blocks (about 600 MB).
+# The maximum time, and the maximum growth in blocks (about 600 MB), for which a large process delays a full collection.
 PUT_OFF_S, PUT_OFF_BLOCKS = 600.0, 8_000_000
 # How often a large process counts its youngest objects.
 COUNT_S = 0.2

@@ -161,7 +161,7 @@ func work(member string, id [16]byte) {
 	}
 }
 
-// waitFor returns the time and the confirmed jobs, after the given time or once so many jobs are confirmed.
+// waitFor returns the time and the confirmed jobs, after the given time or once the given number of jobs is confirmed.
 func waitFor(most time.Duration, jobs int64) (time.Time, int64) {
 	for end := time.Now().Add(most); time.Now().Before(end) && confirmed.Load() < jobs; {
 		time.Sleep(5 * time.Millisecond)

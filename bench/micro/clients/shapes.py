@@ -102,7 +102,7 @@ def _pool(page_bytes: int) -> list[Row]:
 
 @cache
 def checksum(shape: Shape) -> int:
-    """What a loop over the shape's records must add up. Sizes vary so much that a lost or doubled record shows."""
+    """What a loop over the shape's records must add up. Sizes vary enough that a lost or doubled record shows."""
     if shape.typed:
         return sum(len(key) * len(decode_event(value).page) for value, key in shape.rows())
     return sum(len(key) * len(value) + HEADERS * shape.data.headers for value, key in shape.rows())

@@ -17,7 +17,7 @@ from logeion.cli.kit.terminal import harmless, in_line, note, say_json, writing
 from logeion.console.steering import Line, Lines
 
 POLL_S = 0.25
-# The actor is looked for on all nodes at every so many polls.
+# The number of polls between two searches for the actor on all nodes.
 SEARCH_EVERY = 4
 _ARROWS = {"in": "←", "out": "→", "note": "…"}
 _COLOURS = {"in": "cyan", "out": "green", "warning": "yellow", "error": "red", "critical": "red"}

@@ -18,7 +18,7 @@ UPLOADING = {
     "file.delete.delay.ms": "0",
 }
 LOCAL_START = -4
-# So much may wait for its upload, besides two segments.
+# How many bytes may wait for their upload, besides two segments.
 SLACK_BYTES = 64 << 20
 POLL_S, STALLED_S = 0.2, 900.0
 

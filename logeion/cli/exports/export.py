@@ -61,7 +61,7 @@ def _time(context: click.Context, option: click.Parameter, text: str | None) -> 
 @click.option("--no-wait", is_flag=True, help="End before the first open transaction of each partition.")
 @click.option(
     "--file-records", type=click.IntRange(min=1), default=1_000_000, show_default=True, metavar="N",
-    help="Begin the next file after about so many records.",
+    help="Begin the next file after about this number of records.",
 )  # fmt: skip
 @output_option
 @registry_option

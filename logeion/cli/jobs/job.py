@@ -239,7 +239,7 @@ def resume(name: str, bootstrap: str, timeout_s: float) -> None:
 @click.argument("instances", type=click.IntRange(1, INSTANCES_MAX))
 @connection_options
 def scale(name: str, instances: int, bootstrap: str, timeout_s: float) -> None:
-    """Run so many INSTANCES on each host. This holds until `logeion run` is started with another -n."""
+    """Set the number of INSTANCES on each host. This holds until `logeion run` is started with another -n."""
 
     async def work(topics: JobTopics, runners: list[RunnerStatus]) -> None:
         for runner in _some(name, runners):

@@ -47,7 +47,7 @@ def run_options(command: F) -> F:
         ),
         click.option(
             "--hung-after", type=Duration(0, 30 * DAY_S),
-            help="Kill an instance whose progress stops for so long; 0: never.  [default: max_poll_interval_ms]",
+            help="Kill an instance whose progress stops for this time; 0: never.  [default: max_poll_interval_ms]",
         ),
         click.option("--max-memory", type=Size(), help="Kill an instance that holds more, such as 500MB."),
         click.option(

@@ -113,7 +113,7 @@ actor move partition/orders-0 2  # node 2 leads
 actor move replica/orders-0@3 4  # from node 3 to node 4
 trace partition/orders-0
 chaos crash partition/orders-0  # crash a leader
-chaos kill 2 --for 30s  # node 2 is gone for so long
+chaos kill 2 --for 30s  # node 2 is gone for 30 seconds
 chaos delay 2 --by 200ms
 chaos partition 1  # cut node 1 off
 chaos heal  # end all faults

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from logeion.wire.records import Record
 
 LOOK_AGAIN_S = 0.5
-# The consumer retries without end. A note says so if records that exist have not come for so long.
+# The consumer retries without end. A note says so if records that exist have not come for this time.
 STALLED_S = 10.0
 
 Isolation = Literal["read_uncommitted", "read_committed"]

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 # For how long an id that the registry has refused is not asked for again.
 UNKNOWN_S = 10.0
-# After so many refusals without one schema, the topic is taken to have other bytes, such as big-endian numbers.
+# After ``MISSES_MAX`` refusals without one schema, the topic is taken to have other bytes, such as big-endian numbers.
 MISSES_MAX = 100
 _as_json = json.JSONEncoder(ensure_ascii=False).encode
 

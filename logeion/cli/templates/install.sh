@@ -120,7 +120,7 @@ start() {
     systemctl start logeion || echo "systemd cannot start the node" >&2
 }
 
-# Watches the node for so many seconds, or until it is ready. Fails as soon as the node has ended.
+# Watches the node for the given number of seconds, or until it is ready. Fails as soon as the node has ended.
 survives() {
     pid=$(systemctl show logeion --value -p MainPID)
     for _ in $(seq "$1"); do

@@ -68,7 +68,7 @@ OWN = {"key_deserializer", "value_deserializer", "max_poll_records", "consumer_t
 PATTERN_S = 5.0
 # The time limit, in seconds, for an automatic commit and for the last commit in ``close``.
 COMMIT_S = 5.0
-# With so many callbacks of unanswered commits, ``commit_async`` waits.
+# The number of callbacks of unanswered commits at which ``commit_async`` waits.
 CALLBACKS_MAX = 100_000
 ONE_WAY = "You must choose only one way to configure your consumer: topics, a pattern, or assigned partitions"
 

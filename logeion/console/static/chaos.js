@@ -10,7 +10,7 @@ import { button, card, empty, notice, stateBadge, table } from "./parts.js";
 
 const VERBS = ["Kill", "Pause", "Crash", "Disconnect", "Delay", "Partition"];
 const FAULTS_SHOWN = 5;
-// The events of so long after a fault's end still belong to its timeline.
+// How long after a fault's end events still belong to its timeline.
 const AFTERMATH_MS = 60_000;
 
 export function chaosPage() {

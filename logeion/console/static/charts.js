@@ -5,7 +5,7 @@ import { duration, short } from "./format.js";
 
 const HISTORY_MS = 300_000;
 const RATE_MS = 2_000;
-// A series begins again after so long without a sample.
+// The time without a sample after which a series begins again.
 const GAP_MS = 8_000;
 const SERIES_MAX = 1_000;
 

@@ -152,7 +152,7 @@ export function download(topic, { partition, contains, field, equals }) {
 function consumeCommand(logeion, topic, { partition, offset, end_offset, time_ms, end_time_ms, filtered, committed }) {
   if (filtered) throw new RangeError("consume has no such filter");
   const from = time_ms === undefined ? offset : `@${isoTime(time_ms)}`;
-  // One partition has at most so many records in the range, so the command need not read to the end.
+  // The range limits the number of records in one partition, so the command need not read to the end.
   const most = partition !== undefined && end_offset > (offset ?? 0) && end_offset - (offset ?? 0);
   const options = { "-p": partition, "--from": from, "-n": most, "--committed": committed, "-o": "json" };
   const read = logeion("consume", [topic], options);

@@ -29,7 +29,7 @@ from logeion.wire.errors import InvalidRecordError, UnsupportedForMessageFormatE
 
 # The most offsets of one batch. A segment holds no more, so a long gap takes many segments.
 SPAN_MAX = 2**31 - 1
-# One append takes at most so many batches and offsets, because it holds up the other actors of its worker.
+# The maximum number of batches and offsets in one append, which holds up the other actors of its worker.
 STEP_BATCHES, STEP_OFFSETS = 2_000, 8 * SPAN_MAX
 # The most offsets by which one request moves a log's end.
 REQUEST_OFFSETS = 2**43

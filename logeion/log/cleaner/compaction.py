@@ -32,7 +32,7 @@ from .compacted_transactions import CompactedTransactions
 from .offset_map import KEY_BYTES, OffsetMap
 from .passes import Cleaner, map_segments
 
-# One swap replaces at most so many segments, because a swap is one step.
+# The maximum number of segments that one swap replaces, because a swap is one step.
 _GROUP_MAX = 100
 # After this long without a write, an overdue active segment is closed without waiting for the next record.
 QUIET_MS = 15_000

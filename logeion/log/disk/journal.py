@@ -42,7 +42,7 @@ ENTRY_BYTES: Final = 64 * 1024
 # A journal takes no further entries once it has this size, or this share of the room that was free at its creation.
 FULL_BYTES = 8 * 1024 * 1024
 SHARE = 64
-# The file grows by so many zeros at a time. A sync that does not change the file's size takes a third of the time.
+# How many zeros the file grows by at a time. A sync that does not change the file's size takes a third of the time.
 STEP_BYTES = 256 * 1024
 
 
@@ -90,7 +90,7 @@ def places(mark: bytes, data: bytes) -> Iterator[tuple[int, int, int]]:
 
 
 def size_for(free: int, limit: int) -> int:
-    """At which size a new journal is full on a disk with so many free bytes; 0 if the disk has no room for one.
+    """At which size a new journal is full on a disk with ``free`` bytes left; 0 if the disk has no room for one.
 
     ``limit`` is for two journals together: the previous one may still have records that no segment has.
     """

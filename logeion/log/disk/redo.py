@@ -26,7 +26,8 @@ from .files import Files
 from .journal import ENTRY_BYTES, Entry
 from .store import DamageError, Store, failed
 
-# So many journals are remembered. Most logs of a host have links to the last three journals of one of its workers.
+# The maximum number of journals that are remembered.
+# Most logs of a host have links to the last three journals of one of its workers.
 REMEMBERED: Final = 24
 # A journal is read in pieces of this size.
 PIECE_BYTES: Final = 1024 * 1024

@@ -18,7 +18,7 @@ from .ownership import Ownership
 from .segment import Placed, Segment
 from .store import Store
 
-# One call of retention puts aside at most so many segments, and removes at most so many files.
+# The maximum number of segments that one call of retention puts aside, and of files that it removes.
 REMOVALS_MAX = 64
 
 

@@ -15,7 +15,7 @@ from .index import ReadAt
 
 ENTRY = struct.Struct(">hqqqq")
 
-# So many entries are read at once: one page.
+# How many entries are read at once: one page.
 _BLOCK = 120
 
 

@@ -85,7 +85,7 @@ class Durability:
         self._since_saved = 0 if self.doubt is None else SAVE_BYTES
 
     def note_written(self, size: int, records: int) -> None:
-        """The log has grown by so many bytes and records."""
+        """The log has grown by ``size`` bytes and this number of records."""
         self.unsynced_records += records
         self._since_point += size
         self._since_saved += size

@@ -23,7 +23,7 @@ from .shapes import Shape, has_kind, shapes
 Reasons = Iterator[Incompatibility]
 Pair = tuple[Node, tuple[Node, ...]]
 
-# A pair below so many open pairs is compared later, so that a chain of types does not fill the stack.
+# The maximum number of open pairs. A deeper pair is compared later, so that a chain of types does not fill the stack.
 _OPEN_MAX = 20
 
 # Keywords whose effect is not worked out. Each group must stay as it is. The first item is the kind that it restricts.

@@ -31,7 +31,7 @@ CHANGELOG_CONFIGS = {"cleanup.policy": "compact", "segment.bytes": str(32 * 1024
 EXCHANGE_CONFIGS = CHANGELOG_CONFIGS | {"cleanup.policy": "delete", "retention.ms": "-1", "retention.bytes": "-1"}
 # How long a new topic may take to become known, and how often the topics are looked at.
 APPEAR_S, WATCH_S = 2.0, 2.0
-# Inputs grow one after the other. A running processor without state waits so long for the last.
+# How long a running processor without state waits for the last input to grow. Inputs grow one after the other.
 UNEQUAL_S = 60.0
 
 

@@ -25,7 +25,7 @@ from ..state.rows import Rows
 from ..tables import TableOf
 
 T = TypeVar("T")
-# A task samples the first calls for each input, and then one of so many. A prime falls in step with few inputs.
+# A task samples the first calls for each input, and then one in ``EVERY_CALLS``. A prime falls in step with few inputs.
 FIRST_CALLS, EVERY_CALLS = 300, 211
 KEYS_MAX, KEY_BYTES_MAX = 10_000, 1000
 # A partitioner counts as an input's rule once chance would fit it only once in 2**30 times.

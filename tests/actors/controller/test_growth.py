@@ -14,7 +14,7 @@ PARTITIONS = 10
 
 
 def grown(topics: int) -> World:
-    """A cluster with so many topics."""
+    """A cluster with this number of topics."""
     world = World(1)
     wanted = [m.TopicToCreate(name=f"old{number}", partitions=PARTITIONS) for number in range(topics)]
     reply = world.ask(m.CreateTopics(topics=wanted))

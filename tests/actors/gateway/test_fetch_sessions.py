@@ -184,7 +184,7 @@ def test_who_finds_no_room_has_no_session_and_the_idle_and_the_small_make_room()
     assert third
     with pytest.raises(errors.FetchSessionIdNotFoundError):
         visited(sessions, request((small, 2), {}), False, LATER)
-    # Whoever was silent for so long goes for anybody.
+    # A session that was idle for this time is evicted for any client.
     assert opened(sessions, A, now_ms=2 * LATER + 1)
 
 

@@ -22,7 +22,7 @@ REFUSED = (OffsetNotAvailableError.code, -1)
 
 
 class NewLeader(World):
-    """Its leader refuses so many requests."""
+    """Its leader refuses a given number of requests."""
 
     def __init__(self, refusals: int) -> None:
         super().__init__()

@@ -20,7 +20,7 @@ ANSWER = LogFetched(epoch=1, log_start=0, high_watermark=0, end=1)
 
 
 async def gathering(world: World, count: int) -> tuple[list[Lane], list[list[int]]]:
-    """So many lanes, and the sizes of the payloads that arrive on each."""
+    """``count`` lanes, and the sizes of the payloads that arrive on each."""
     actor = world.actor("leader")
     lanes = [await world.dial("leader") for _ in range(count)]
     heard: dict[Lane, list[int]] = {lane: [] for lane in actor.lanes}

@@ -447,6 +447,6 @@ def test_a_client_with_many_small_requests_does_not_hold_up_the_others(pair: Pai
             End(receiver, trusted=False).on_frame = lambda _, number=number: order.append(number)  # type: ignore[misc]
         await until(lambda: len(order) == 900)
         runs = [len(list(run)) for _, run in itertools.groupby(order)]
-        assert max(runs) < 30, f"so many requests of one client in one turn: {runs}"
+        assert max(runs) < 30, f"too many requests of one client in one turn: {runs}"
 
     run(body)

@@ -363,7 +363,7 @@ def test_followers_that_are_away_for_good_cost_no_timer() -> None:
 
 
 def dropped_after(rounds: list[float], idle_s: float = 0.0, *, apart_s: float = 0.0, closes: bool = False) -> float:
-    """The followers take so long for each batch. Then node 2 falls silent: the seconds until it is to leave the ISR."""
+    """The seconds until a silent node 2 is to leave the ISR. ``rounds``: the followers' time for each batch before."""
     machine, now = leader(), 0.0
     follow(machine, 2, 3)
     for round_s in rounds:

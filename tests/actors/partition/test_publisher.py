@@ -114,7 +114,7 @@ def test_the_bell_rings_as_long_as_another_lane_can_carry_answers(world: World, 
     assert not world.rings_for(2)
 
 
-def test_a_watch_ends_after_so_many_notices(world: World) -> None:
+def test_a_watch_ends_at_its_limit_of_notices(world: World) -> None:
     gateway = world.watcher()
     for end in range(1, NOTICES + 3):
         world.publisher.publish(state(end))

@@ -119,7 +119,7 @@ async def test_only_the_writers_word_refuses_a_record_and_the_refusal_names_it(t
 
 
 @running
-async def test_a_verdict_is_forgotten_and_a_batch_may_name_only_so_many_schemas(tmp_path: Path) -> None:
+async def test_a_verdict_is_forgotten_and_a_batch_has_a_limit_of_schemas(tmp_path: Path) -> None:
     async with validating(tmp_path) as world:
         with patch.object(validation, "VERDICT_S", 0):
             for _ in range(2):

@@ -40,7 +40,7 @@ def replayed(log: list[tuple[records.QueueKey, records.Value]], end: int = 0) ->
 
 
 class World:
-    """``sizes`` are the records of each batch. A negative size is so many offsets with nothing to deliver."""
+    """``sizes`` are the records of each batch. A negative size counts offsets with nothing to deliver."""
 
     def __init__(self, *sizes: int, **settings: Any) -> None:
         self.batches: list[Batch] = []

@@ -78,7 +78,7 @@ class Disk:
         self._drive.communicate(timeout=30.0)
 
     def slow(self, seconds: float) -> None:
-        """Each flush of the drive takes so long."""
+        """Each flush of the drive takes ``seconds``."""
         self._order(f"slow {seconds}")
 
     @contextlib.contextmanager

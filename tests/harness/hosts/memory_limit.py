@@ -34,7 +34,7 @@ class MemoryLimit:
 
 @contextlib.contextmanager
 def memory_limit(size: int) -> Iterator[MemoryLimit]:
-    """A limit of so many bytes, without swap."""
+    """A limit of ``size`` bytes, without swap."""
     own = re.search(r":memory:(.*)", Path("/proc/self/cgroup").read_text())
     if own is None or os.geteuid():
         sys.exit("a memory limit needs root, and the memory controller of cgroup v1")

@@ -1,6 +1,6 @@
 """The transactional load (``transaction_load.py``) as a process.
 
-A number on its input asks it to say when so many more transactions have committed. Any other line stops it.
+A number on its input asks it to say when that number of further transactions have committed. Any other line stops it.
 """
 
 from __future__ import annotations

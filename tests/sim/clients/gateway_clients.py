@@ -303,7 +303,7 @@ class GatewayProducer(GatewaySender, Backlog):
         self.hangs_up = self.engine.random.random() < 0.4
         self.sequence = 0
         self.waiting = deque()
-        # The first so many of those that wait are under way.
+        # How many of those that wait are under way, counted from the first.
         self._sent = 0
         self._refused: tuple[Any, Any] | None = None
         self.acked = 0

@@ -39,7 +39,7 @@ class Surroundings(Protocol):
         """Do this then."""
 
     def after(self, delay: float, what: Callable[[], None]) -> None:
-        """Do this so much later."""
+        """Do this after ``delay`` seconds."""
 
     def note(self, line: str) -> None:
         """A line of the story."""

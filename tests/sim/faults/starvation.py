@@ -30,7 +30,7 @@ def drawn(chance: random.Random) -> Settings:
 
 
 def starve(process: Process, gap_s: float, seconds: float) -> None:
-    """For so many ``seconds``, the process gets the CPU only for a moment after each ``gap_s``."""
+    """For the given ``seconds``, the process gets the CPU only for a moment after each ``gap_s``."""
     engine = process.engine
     until = engine.time + seconds
     process.world.note(f"{process.name} gets the CPU every {gap_s:.2f} s, for {seconds:.1f} s")

@@ -50,7 +50,7 @@ class StepFaults(Faults):
             self.lane_stalls: 1,
             self.actor_stalls: 1,
         }
-        # One host is replaced after so many steps, so that its logs have transactions by then.
+        # The number of steps before one host is replaced. Its logs have transactions by then.
         self._steps_to_failover = self.engine.random.randint(20, 160) if world.settings.replicas > 1 else inf
 
     def step(self, process: Process, port: Port, message: Any, *, says: bool) -> None:

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tests.sim.world.hosts import Host
     from tests.sim.world.world import World
 
-# One of so many seeds is of this class.
+# One seed in ``UNCLEAN`` is of this class.
 UNCLEAN, CLASS = 16, 7
 SETTING = "unclean.leader.election.enable"
 WATCH_S = 0.1

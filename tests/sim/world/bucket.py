@@ -52,7 +52,7 @@ class Bucket:
         self.busy_until = 0.0
         # Until then it takes no write, because it is full. It still reads, lists and deletes.
         self.full_until = 0.0
-        # After so many bytes it takes no write for so many seconds.
+        # The bytes after which it refuses writes, and the seconds for which it does.
         self.throttle: tuple[int, float] | None = None
         self._taken, self._throttled_until = 0, 0.0
         self._watcher = watcher
@@ -64,7 +64,7 @@ class Bucket:
         return Stored(self.objects[key], hashlib.sha256(self.objects[key]).hexdigest())
 
     def refuses(self, size: int) -> str:
-        """Why it does not take a write of so many bytes now; "" if it does."""
+        """Why it does not take a write of ``size`` bytes now; "" if it does."""
         now = self.engine.time
         if now < self.full_until:
             return FULL

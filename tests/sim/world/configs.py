@@ -32,7 +32,7 @@ GROUPS = sections.GroupsSection(
     consumer_heartbeat_interval_ms=int(PACE.beat_s * 1000),
     share_session_timeout_ms=PACE.session_ms,
     share_heartbeat_interval_ms=int(PACE.beat_s * 1000),
-    # Whoever has no members for so long goes, and is started again by the next request.
+    # The time without members after which the actor exits. The next request starts it again.
     idle_exit_ms=800,
     share_min_record_lock_duration_ms=100,
     share_min_partition_max_record_locks=2,

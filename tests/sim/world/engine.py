@@ -40,7 +40,7 @@ class Engine:
         heappush(self._events, (when if when > self.time else self.time, self._order, what, arguments))
 
     def after(self, delay: float, what: Callable[..., None], *arguments: Any) -> None:
-        """Do this so much later."""
+        """Do this after ``delay`` seconds."""
         self._order += 1
         heappush(self._events, (self.time + delay, self._order, what, arguments))
 

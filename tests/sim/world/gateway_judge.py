@@ -158,7 +158,7 @@ class GatewayJudge:
             )
 
     def latest(self, port: Port, truth: Truth, offset: int, when_asked: int) -> None:
-        """Somebody is told where a log ends; ``when_asked``, so much was committed."""
+        """Somebody is told where a log ends; ``when_asked`` is the committed offset at the time of the request."""
         newest, gateway = truth.newest, port.other
         assert isinstance(gateway, GatewayProcess)
         deposed = newest is not None and newest.leader_epoch > self.knows(gateway, truth.key)

@@ -72,7 +72,7 @@ class Port:
             self.network.end(self)
 
     def delay(self, seconds: float) -> None:
-        """What this end says from now on arrives so much later."""
+        """What this end says from now on arrives ``seconds`` later."""
         self._last = max(self._last, self.network.engine.time + seconds)
 
     def _shut(self) -> None:

@@ -91,7 +91,7 @@ class Process:
             self.failed(error)
 
     def wait(self, seconds: float) -> None:
-        """The step under way takes so much longer: what it says from now on leaves later."""
+        """The step under way takes ``seconds`` longer: what it says from now on leaves later."""
         self.waits_until = max(self.waits_until, self.engine.time) + seconds
         if not self.waits:
             self.waits = True
@@ -135,7 +135,7 @@ class Process:
         """What a kind of process does after each step."""
 
     def later(self, delay: float, what: Callable[..., None], *arguments: Any) -> None:
-        """A step of this process after so long."""
+        """A step of this process after ``delay`` seconds."""
         self.engine.after(delay, self.run, what, *arguments)
 
     def soon(self, what: Callable[..., None], *arguments: Any) -> None:

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 
 class Awaited(msgspec.Struct):
-    """A leader elected uncleanly has not begun yet. ``held``: so much of what is true it had when it was elected;
+    """A leader elected uncleanly has not begun yet. ``held``: how much of what is true it had when it was elected;
     ``leader`` -1: whoever begins next."""
 
     epoch: int
@@ -255,7 +255,9 @@ class UncleanJudge(Judge):
                 f"{truth.describe()}: {host} held {awaited.held} when it was elected uncleanly, and begins with {cut}"
             )
         if log_start > max(truth.trimmed for truth in lines.truths):
-            raise Violated(f"I2: {truth.describe()} begins at {log_start} on {host}, and nobody has deleted so much")
+            raise Violated(
+                f"I2: {truth.describe()} begins at {log_start} on {host}, and nobody has deleted up to there"
+            )
         line = Line(truth, awaited.epoch)
         if log_start <= truth.end:
             line.batches = {base: batch for base, batch in truth.batches.items() if batch.next <= cut}

@@ -101,8 +101,8 @@ class Settings(msgspec.Struct, kw_only=True):
     # All who may lead are lost, and others lead all the same: "on" from the beginning, "switched" on meanwhile, or
     # "asked" for by an admin.
     unclean: str = ""
-    # So many a host, and all clients speak Kafka's protocol to them (members of groups: in messages); 0: clients dial
-    # leaders.
+    # The number of gateways on each host.
+    # All clients speak Kafka's protocol to them (members of groups: in messages); 0: clients dial leaders.
     gateways: int = 0
     failover_wait_ms: int = 3000
     # Leaders' hosts are cut off from the others, again and again, and their clients still reach them.
