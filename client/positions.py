@@ -18,7 +18,7 @@ from .answers import DEFERRED_RECORDS_MAX, DEFERRED_RECORDS_MIN, Answer, Deferre
 from .answers import RECORDS_BYTES_MAX as RECORDS_BYTES_MAX
 from .answers import Aborted as Aborted
 from .answers import aborts as aborts
-from .progress import Progress
+from .progress import ReadProgress
 
 # The number of leader epoch changes that a position remembers.
 EPOCHS_MAX = 64
@@ -96,7 +96,7 @@ class Position:
         self.paused: bool = False
         self.batches: deque[Answer] = deque()
         self.buffered: int = 0
-        self.progress: Progress = Progress(offset)
+        self.progress: ReadProgress = ReadProgress(offset)
         self.error: LogeionError | None = None  # raised once the records before it are handed out
         self.out_of_range: bool = False  # the broker's answer; fetched records are handed out first
         self.quiet_until: float = 0.0  # until then it is not fetched, and raises no error again

@@ -7,13 +7,13 @@ from __future__ import annotations
 Gap = tuple[int, int]
 
 
-class Progress:
+class ReadProgress:
     """A record is fetched, then handed out or skipped, then finished, then committed.
 
     Each stage is one offset: that after its last record, or -1 for none. So a batch costs as much as one record.
     ``committable`` never falls, and never passes an unfinished record.
 
-    A pause keeps the Progress. A seek, a reset or a new assignment makes a new one, so a record that the program
+    A pause keeps the ReadProgress. A seek, a reset or a new assignment makes a new one, so a record that the program
     finishes late does not count for the new position.
     """
 
@@ -45,11 +45,11 @@ class Progress:
         self._floor = -1  # no commit is lower: a request with this offset may have arrived
         self.committed: int = -1
         self.settled: int = start  # the start or the last commit: after an aborted transaction, reading returns here
-        self.sought: int = -1  # the offset of the seek that made this Progress, until the next commit
-        # (offset, metadata, leader epoch) of the group's last commit, unless that commit came from this Progress.
+        self.sought: int = -1  # the offset of the seek that made this ReadProgress, until the next commit
+        # (offset, metadata, leader epoch) of the group's last commit, unless that commit came from this ReadProgress.
         self.stored: tuple[int, str, int] | None = None
 
-    def replace(self, before: Progress) -> None:
+    def replace(self, before: ReadProgress) -> None:
         """Takes over the group's offset from before a seek or a reset, unless a commit has left it in doubt."""
         self.committed = before.committed if before._floor <= before.committed else -1
 

@@ -31,7 +31,7 @@ class StoredRange(msgspec.Struct, frozen=True, array_like=True, gc=False):
     rejected: bool = False
 
 
-class Progress(msgspec.Struct, frozen=True, array_like=True, gc=False):
+class QueueProgress(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """How far a group has come in a partition. Each record below ``end`` is finished, unless ``ranges`` has it.
 
     ``dead`` counts the records that were rejected or exhausted. ``deleted`` counts the unfinished offsets that the
@@ -175,7 +175,7 @@ class QueueEntry(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     archiving: int
     dead: int
     deleted: int = -1
-    progress: Progress | None = None
+    progress: QueueProgress | None = None
 
 
 class QueuesDescribed(Message, frozen=True, kw_only=True):
@@ -191,7 +191,7 @@ class ResetQueues(Message, frozen=True, kw_only=True):
     """
 
     group: str
-    partitions: list[tuple[str, int, Progress]]
+    partitions: list[tuple[str, int, QueueProgress]]
     applied: int = 0
 
 
@@ -260,7 +260,7 @@ class ProgressOpened(Message, frozen=True, kw_only=True):
     """
 
     state_epoch: int
-    progress: Progress | None = None
+    progress: QueueProgress | None = None
     written_in: int = -1
     moved: bool = False
 
@@ -271,7 +271,7 @@ class StoreProgress(Message, frozen=True, kw_only=True):
     Changes apply in their order. Records between the earlier end and the new one are available, unless they changed.
     """
 
-    progress: Progress
+    progress: QueueProgress
     whole: bool = False
 
 

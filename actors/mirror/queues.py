@@ -22,14 +22,14 @@ from logeion.wire.apis import ShareProgress
 from ..messages import ARCHIVING, AVAILABLE
 
 
-class Progress(NamedTuple):
+class QueuePosition(NamedTuple):
     """A queue in one partition. ``lag`` counts the unfinished jobs if ``known`` may lack finished ones."""
 
     known: ShareProgress
     lag: int = -1
 
 
-Progresses = dict[TopicPartition, Progress]
+Progresses = dict[TopicPartition, QueuePosition]
 
 
 async def progress_of(cluster: Cluster, calls: GroupOffsets, name: str) -> Progresses:
@@ -47,7 +47,9 @@ async def progress_of(cluster: Cluster, calls: GroupOffsets, name: str) -> Progr
                 for row in topic.partitions:
                     _check(row.error_code, row.error_message, name)
                     progress = (
-                        Progress(row.progress) if row.progress else Progress(ShareProgress(row.start_offset), row.lag)
+                        QueuePosition(row.progress)
+                        if row.progress
+                        else QueuePosition(ShareProgress(row.start_offset), row.lag)
                     )
                     if progress.known.end >= 0:
                         found[TopicPartition(topic.topic_name, row.partition_index)] = progress

@@ -21,7 +21,8 @@ The rules, which docs/internals/replication.md explains under "The leader":
 * appends only in the epoch granted to this start; anything else is NOT_LEADER_OR_FOLLOWER;
 * the watermark is the lowest *durable* end in the maximal ISR, never falls, and stands still while the committed ISR is
   smaller than ``min.insync.replicas`` (strict min ISR, KIP-966);
-* the watermark also waits for followers that are about to join the ISR, and for ``Progress.may_commit_inherited``;
+* the watermark also waits for followers that are about to join the ISR, and for
+  ``FollowerTracker.may_commit_inherited``;
 * acks=all is answered when the watermark has passed the batch, and so is a duplicate of a batch that is not yet
   committed; acks=1 when the leader's durable end has passed it; acks=0 after the write, to the Gateway only;
 * each lane has at most one waiting ``Watch``, which gets the newest state when the watermark passes its offset;
@@ -42,7 +43,7 @@ from logeion.wire import errors
 
 from ..messages import Advanced, Appended, FetchLog, PartitionAltered, Persisted, Slice, WriterOpened
 from .effects import Answer, Commit, Effect, Mail, Notify, Refuse, Resigned, Sync, Ticket, Write, Written, refusal
-from .progress import CHECK_S, Offsets, Progress
+from .progress import CHECK_S, FollowerTracker, Offsets
 
 ACKS_ALL: Final = -1
 ACKS_NONE: Final = 0
@@ -105,7 +106,7 @@ class Machine:
         # high watermark, with flush=os or after a start.
         self.synced_end: int = synced_end
         self.durable: bool = durable
-        self.progress: Progress = Progress(self.offsets, epochs, slice, min_insync, lag_time_max_s, now)
+        self.progress: FollowerTracker = FollowerTracker(self.offsets, epochs, slice, min_insync, lag_time_max_s, now)
         self._syncing = False
         # Appends with acks=all wait for the high watermark, and those with acks=1 for the leader's durable end. Both
         # lists are ordered by end.

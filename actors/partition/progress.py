@@ -60,7 +60,7 @@ ABSENT_S = 30.0
 
 @final
 class Offsets:
-    """The offsets of a leader's log. ``Machine`` moves them, and ``Progress`` only reads them.
+    """The offsets of a leader's log. ``Machine`` moves them, and ``FollowerTracker`` only reads them.
 
     Invariants: ``log_start <= high_watermark <= end`` and ``epoch_start <= end``.
     """
@@ -81,7 +81,7 @@ class Offsets:
         self.remote_end: int = -1
 
 
-class Progress:
+class FollowerTracker:
     """The followers of one leader in one epoch. ``Machine`` hands each event over, and then moves the watermark."""
 
     def __init__(

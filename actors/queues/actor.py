@@ -109,7 +109,7 @@ class QueueShell(CompanionShell):
     async def _load(self, opened: m.ProgressOpened) -> QueueMachine:
         progress, inherited_end = opened.progress, 0
         if progress is None:
-            progress = m.Progress(await self._first_offset())
+            progress = m.QueueProgress(await self._first_offset())
         elif opened.written_in >= 0:
             inherited_end = self._batches.state.end
             # After an unclean election, offsets that the group has finished may get new records.

@@ -22,7 +22,7 @@ KEYS_MAX = 50_000
 RESET_RECORDS_MAX = 200_000
 
 
-def cut(progress: m.Progress, end: int) -> m.Progress:
+def cut(progress: m.QueueProgress, end: int) -> m.QueueProgress:
     """The progress without the offsets from ``end`` on."""
     ranges = [replace(stored, last=min(stored.last, end - 1)) for stored in progress.ranges if stored.first < end]
     return replace(progress, end=end, ranges=ranges)
@@ -47,7 +47,7 @@ class Account:
             self.end = snapshot.progress.end
             self.update(snapshot.progress)
 
-    def update(self, changes: m.Progress) -> None:
+    def update(self, changes: m.QueueProgress) -> None:
         """Apply changes. Locks are not stored, so the records between the two ends are available."""
         if changes.end > self.end:
             self.open.add(Run(self.end, changes.end - 1))
@@ -58,10 +58,10 @@ class Account:
                 self.open.add(Run.of(stored))
 
     @property
-    def progress(self) -> m.Progress | None:
+    def progress(self) -> m.QueueProgress | None:
         """The whole progress, if the group has begun."""
         ranges = [run.stored() for run in self.open.all]
-        return m.Progress(self.end, ranges, self.dead, self.deleted) if self.end >= 0 else None
+        return m.QueueProgress(self.end, ranges, self.dead, self.deleted) if self.end >= 0 else None
 
     def snapshot(self) -> Snapshot:
         """The record that replaces all earlier ones."""
@@ -249,7 +249,7 @@ class Ledger:
         return step
 
 
-def _check_progress(progress: m.Progress) -> None:
+def _check_progress(progress: m.QueueProgress) -> None:
     """A progress may come from a backup."""
     following = 0
     for stored in progress.ranges:

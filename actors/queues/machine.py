@@ -20,7 +20,7 @@ from logeion.wire.errors import InvalidRecordStateError, InvalidRequestError
 from logeion.wire.reasons import Reason
 from logeion.wire.schema.share_records import ACK_REJECT, ACK_RELEASE, ACK_RENEW
 
-from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, Progress, StoredRange
+from ..messages import ARCHIVING, AVAILABLE, FINISHED, Acknowledge, Acquire, FileSpan, QueueProgress, StoredRange
 from ..rules.queue_settings import KEYS, QueueSettings
 from .acknowledgements import UNSTARTED, by_type, check_form
 from .reasons import Reasons
@@ -48,7 +48,7 @@ BatchAt = Callable[[int], Batch | None]
 class QueueMachine:
     """``inherited_end``: an earlier Queue may have handed out the records below this offset."""
 
-    def __init__(self, progress: Progress, settings: QueueSettings, now_ms: int, inherited_end: int = 0) -> None:
+    def __init__(self, progress: QueueProgress, settings: QueueSettings, now_ms: int, inherited_end: int = 0) -> None:
         self.settings: QueueSettings = settings
         self.end: int = progress.end
         self.dead: int = progress.dead
@@ -111,14 +111,14 @@ class QueueMachine:
             return 0
         return OPEN_RECORDS_MAX - sum(runs.size for runs in unfinished)
 
-    def take_changes(self, *, whole: bool) -> Progress:
+    def take_changes(self, *, whole: bool) -> QueueProgress:
         """What is to be stored: the changes since the last call, or the ``whole`` progress."""
         ranges, self.changes = self.changes, []
         if whole:
             ranges = [run.stored() for runs in (self.ready, self.delayed, self.archiving) for run in runs.all]
             ranges += (StoredRange(run.first, run.last, AVAILABLE, run.count - 1) for run in self.locked.all)
             ranges.sort(key=lambda stored: stored.first)
-        return Progress(self.end, ranges, self.dead, self.deleted)
+        return QueueProgress(self.end, ranges, self.dead, self.deleted)
 
     # Acquiring
 

@@ -9,7 +9,7 @@ import msgspec
 from logeion.wire.errors import StorageError
 from logeion.wire.records import Record
 
-from ..messages import Progress
+from ..messages import QueueProgress
 from ..rules.queues_topic import QUEUES_TOPIC
 
 
@@ -32,13 +32,13 @@ class Snapshot(msgspec.Struct, frozen=True, array_like=True, tag=0):
     leader_epoch: int = -1
     written_in: int = -1
     written_on: int = -1
-    progress: Progress | None = None
+    progress: QueueProgress | None = None
 
 
 class Update(msgspec.Struct, frozen=True, array_like=True, tag=1):
     """The changes since the key's last record."""
 
-    changes: Progress
+    changes: QueueProgress
 
 
 Value = Snapshot | Update | None

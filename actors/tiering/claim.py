@@ -9,7 +9,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from logeion.tiering import names, objects
-from logeion.tiering.manifest import Manifest, Source
+from logeion.tiering.manifest import Manifest, TieredPartition
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import ConflictError, MissingObjectError, StoreError
 
@@ -41,7 +41,7 @@ class Claim:
         self._context = context
         self._version = version
 
-    async def take(self, source: Source, local: LocalTier) -> None:
+    async def take(self, source: TieredPartition, local: LocalTier) -> None:
         """Write a manifest that fits the log. Raises ``StoreError`` and ``StorageError``."""
         context, found = self._context, self.stored
         await context.proof.require()
@@ -83,7 +83,7 @@ class Claim:
         self.cut_from = sys.maxsize
 
 
-async def read_claim(context: Context, uploader: Uploader, source: Source, local: LocalTier) -> Claim:
+async def read_claim(context: Context, uploader: Uploader, source: TieredPartition, local: LocalTier) -> Claim:
     """A claim that is not yet held. This writes nothing. Raises ``StoreError`` and ``StorageError``."""
     try:
         found, version = await uploader.remote.manifest()

@@ -9,7 +9,7 @@ from contextlib import contextmanager
 from typing import TypeVar
 
 from logeion.log.disk.store import DamageError
-from logeion.tiering.manifest import Source
+from logeion.tiering.manifest import TieredPartition
 from logeion.tiering.remote_log import Decoded, RemoteLog
 from logeion.tiering.stores import ObjectStore, StoreError
 from logeion.wire.errors import StorageError
@@ -52,13 +52,13 @@ class Context:
         self._decoded = Decoded()
         self._threads = self.system.threads(THREADS, "upload")
 
-    def source(self, local: LocalTier) -> Source | None:
+    def source(self, local: LocalTier) -> TieredPartition | None:
         """A replica's partition; None unless the metadata has its tier id."""
         image = self.cluster.image
         topic = image.topic_by_id(local.topic_id)
         if topic is None or image.tier_id(local.topic_id) != local.tier_id:
             return None
-        return Source(
+        return TieredPartition(
             cluster_id=image.cluster_id,
             topic=topic.name,
             topic_id=local.topic_id,

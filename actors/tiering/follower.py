@@ -7,7 +7,7 @@ import math
 
 from msgspec.structs import replace
 
-from logeion.tiering.manifest import Manifest, Source
+from logeion.tiering.manifest import Manifest, TieredPartition
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.stores import MissingObjectError, StoreError
 from logeion.wire.errors import KafkaStorageError
@@ -45,7 +45,7 @@ class Follower(Role):
             self._polls.reset()
         super().report(local)
 
-    async def work(self, source: Source) -> float:
+    async def work(self, source: TieredPartition) -> float:
         context, permitted = self.context, self.told.remote_end if self.told else -1
         wanted, announced = self.local.wanted_end, self.local.announced_end
         if wanted <= permitted or 0 <= announced <= max(permitted, self.local.local_start):
@@ -98,7 +98,7 @@ class Follower(Role):
             self.lane.tell(m.SnapshotPart(position=position, data=snapshot[position : position + PART_BYTES]))
         self.lane.reply(request, replace(state, snapshot=snapshot[last:], position=last))
 
-    async def _state(self, source: Source, message: m.FindRemoteState) -> m.RemoteStateFound:
+    async def _state(self, source: TieredPartition, message: m.FindRemoteState) -> m.RemoteStateFound:
         manifest = await self._manifest(source)
         if manifest.writer != (self.context.generation, message.epoch):
             raise StoreError(f"the manifest is that of leader epoch {manifest.epoch}, not of {message.epoch}")
@@ -116,7 +116,7 @@ class Follower(Role):
             youngest_ms=manifest.youngest_ms,
         )
 
-    async def _manifest(self, source: Source) -> Manifest:
+    async def _manifest(self, source: TieredPartition) -> Manifest:
         async with self.context.requests:
             manifest, _ = await self.context.remote(source.prefix).manifest()
         if manifest.removed:

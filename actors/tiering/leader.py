@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from logeion.log.config import LogConfig
 from logeion.log.formats import names
-from logeion.tiering.manifest import Source
+from logeion.tiering.manifest import TieredPartition
 from logeion.tiering.names import Stem
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.stores import ConflictError, MissingObjectError, StoreError
@@ -89,7 +89,7 @@ class Leader(Role):
             set_aside=[manifest.source.prefix + aside.ref.name for aside in manifest.set_aside] if manifest else [],
         )
 
-    async def work(self, source: Source) -> float:
+    async def work(self, source: TieredPartition) -> float:
         began = self.loop.time()
         await self._try("claim the manifest", source, partial(self._take_claim, source))
         if (claim := self.claim) is not None:
@@ -107,7 +107,7 @@ class Leader(Role):
         times = (self._expires_at, self._sweep_at, *(retry.at for retry in self._retries.values()))
         return min(at for at in (*times, began + machine.IDLE_S) if at > began)
 
-    async def _try(self, doing: str, source: Source, job: Callable[[], Awaitable[None]]) -> None:
+    async def _try(self, doing: str, source: TieredPartition, job: Callable[[], Awaitable[None]]) -> None:
         retry, now = self._retries[doing], self.loop.time()
         if now < retry.at:
             return
@@ -129,7 +129,7 @@ class Leader(Role):
             return LogConfig(delete=False, remote_log_copy_disable=True)
         return _parsed(tuple(image.topic_configs(claim.manifest.source.topic).items()))
 
-    async def _take_claim(self, source: Source) -> None:
+    async def _take_claim(self, source: TieredPartition) -> None:
         claim, local = self.claim, self.local
         if claim is None or not claim.held or max(claim.manifest.remote_end, local.log_start) < local.local_start:
             uploader = self._uploader = self._uploader or Uploader(
@@ -178,7 +178,7 @@ class Leader(Role):
         if not await self.context.cluster.confirmation.confirm(machine.CONFIRM_S, began=self.loop.time()):
             raise StoreError("the metadata quorum does not confirm the topic's settings")
 
-    async def _update(self, claim: Claim, source: Source) -> None:
+    async def _update(self, claim: Claim, source: TieredPartition) -> None:
         local, manifest = self.local, claim.manifest
         if local.log_start > manifest.log_start or source != manifest.source:
             async with self.context.requests:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 
-from logeion.tiering.manifest import Manifest, Source
+from logeion.tiering.manifest import Manifest, TieredPartition
 
 from ..component import Component
 from ..lanes.alarm import Alarm
@@ -28,7 +28,7 @@ class Role(Component, ABC):
         self.spawn(self._run())
 
     @abstractmethod
-    async def work(self, source: Source) -> float:
+    async def work(self, source: TieredPartition) -> float:
         """Do what is due. Returns the loop's time at which to look again."""
 
     def report(self, local: LocalTier) -> None:

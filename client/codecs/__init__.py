@@ -24,12 +24,12 @@ _CLASSES = {
 }
 
 
-class Source(NamedTuple):
+class SchemaDefinition(NamedTuple):
     """A schema as a registry takes and gives it. ``imports`` are the schemas that it refers to, by their names."""
 
     format: str
     text: str
-    imports: tuple[tuple[str, Source], ...] = ()
+    imports: tuple[tuple[str, SchemaDefinition], ...] = ()
 
 
 class Rewriter(NamedTuple):
@@ -49,7 +49,7 @@ class SchemaCodec(ABC):
     ``writer`` tells a topic how to check that a value comes back; it is None if ``encode`` ensures that.
     """
 
-    source: Source
+    source: SchemaDefinition
     encode: Callable[[Any], bytes]
     indexes: Sequence[int] | None = None
     writer: Writer | None = None
@@ -61,11 +61,11 @@ class SchemaCodec(ABC):
         """The object in a payload that ``encode`` has written. Raises ValueError."""
 
     @abstractmethod
-    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         """A function from what follows the id of the writer's schema to an object. Both raise ValueError."""
 
     @abstractmethod
-    def rewriter(self, subject: Source) -> Rewriter:
+    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
         """How to write in a subject's schema of the same format. Raises ValueError if the type does not fit it."""
 
 
@@ -85,7 +85,7 @@ def schema_codec(kind: Any, codec: str) -> SchemaCodec:
     return found
 
 
-def parsed(source: Source, known: dict[int, Schema] | None = None) -> Schema:
+def parsed(source: SchemaDefinition, known: dict[int, Schema] | None = None) -> Schema:
     """A schema that a registry holds, parsed. ``known`` has the imports that are parsed already. Raises SchemaError."""
     from logeion.schemas import parse
 

@@ -11,7 +11,7 @@ from typing import Any
 from logeion.schemas.avro.schema import AvroSchema
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, Source, parsed
+from . import Rewriter, SchemaCodec, SchemaDefinition, parsed
 from .avro_reader import decoder
 from .avro_rewriter import rewriter
 from .avro_schema import schema_of
@@ -38,7 +38,7 @@ class AvroCodec(SchemaCodec):
                 "read a wrong number: put the Decimal into a class",
                 stacklevel=1,
             )
-        self.source: Source = Source("AVRO", json.dumps(schema, separators=(",", ":")))
+        self.source: SchemaDefinition = SchemaDefinition("AVRO", json.dumps(schema, separators=(",", ":")))
         self.encode: Callable[[Any], bytes] = encoder(self._shape)
 
     @cached_property
@@ -48,13 +48,13 @@ class AvroCodec(SchemaCodec):
     def decode(self, payload: bytes) -> Any:
         return self._own_decoder(payload)
 
-    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         schema = parsed(writer)
         assert isinstance(schema, AvroSchema)
         decode = decoder(schema.root, self._shape)
         return (lambda payload: decode(schema.with_length(payload))) if schema.is_single_decimal else decode
 
-    def rewriter(self, subject: Source) -> Rewriter:
+    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
         schema = parsed(subject)
         assert isinstance(schema, AvroSchema)
         return Rewriter(None if schema.text == parsed(self.source).text else rewriter(self._shape, schema.root))

@@ -8,13 +8,13 @@ from __future__ import annotations
 from logeion.schemas.avro.schema import AvroSchema
 from logeion.schemas.avro.types import Type
 
-from . import Source, parsed
+from . import SchemaDefinition, parsed
 
 # The kinds that a reader may take for each other.
 _FAMILIES = {"int": "number", "long": "number", "float": "number", "double": "number", "string": "bytes"}
 
 
-def changed_units(old: Source, new: Source) -> list[str]:
+def changed_units(old: SchemaDefinition, new: SchemaDefinition) -> list[str]:
     """One phrase for each such field. Raises SchemaError."""
     before, after = parsed(old), parsed(new)
     assert isinstance(before, AvroSchema) and isinstance(after, AvroSchema)

@@ -11,7 +11,7 @@ import msgspec
 
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, Source, parsed
+from . import Rewriter, SchemaCodec, SchemaDefinition, parsed
 from .exact import check_unions
 from .hints import has_model
 from .plain import Writer
@@ -42,7 +42,9 @@ class JsonSchemaCodec(SchemaCodec):
                 dump = msgspec.json.Encoder().encode
         except (TypeError, NameError, RuntimeError) as cause:
             raise ConfigError(f"{kind!r} has no JSON Schema: {cause}") from cause
-        self.source: Source = Source("JSON", json.dumps(_for_registry(schema), separators=(",", ":")))
+        self.source: SchemaDefinition = SchemaDefinition(
+            "JSON", json.dumps(_for_registry(schema), separators=(",", ":"))
+        )
         self.encode: Callable[[Any], bytes] = dump
         self.writer: Writer | None = "pydantic" if has_model(kind) else "json"
 
@@ -52,10 +54,10 @@ class JsonSchemaCodec(SchemaCodec):
         except RecursionError:
             raise ValueError("the JSON is nested too deeply") from None
 
-    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         return self.decode
 
-    def rewriter(self, subject: Source) -> Rewriter:
+    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
         schema = parsed(subject)
 
         def checked(payload: bytes) -> bytes:

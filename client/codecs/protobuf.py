@@ -14,7 +14,7 @@ from logeion.schemas.protobuf.built_in import is_built_in
 from logeion.schemas.protobuf.positions import doubt_of, meanings, paths_of, written_paths
 from logeion.wire.errors import ConfigError
 
-from . import Rewriter, SchemaCodec, Source
+from . import Rewriter, SchemaCodec, SchemaDefinition
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -34,7 +34,7 @@ class ProtobufCodec(SchemaCodec):
             )
         self._name: str = self._kind.DESCRIPTOR.full_name
         file = self._kind.DESCRIPTOR.file
-        self.source: Source = _source(file, {})
+        self.source: SchemaDefinition = _source(file, {})
         paths = paths_of(descriptor_pb2.FileDescriptorProto.FromString(file.serialized_pb))
         self.indexes: Sequence[int] | None = next(path for path, name in paths.items() if name == self._name)
         level = {self._kind.DESCRIPTOR}
@@ -62,7 +62,7 @@ class ProtobufCodec(SchemaCodec):
         except message.DecodeError as cause:
             raise ValueError(str(cause)) from None
 
-    def decoder(self, writer: Source) -> Callable[[bytes], Any]:
+    def decoder(self, writer: SchemaDefinition) -> Callable[[bytes], Any]:
         try:
             file = descriptor_pb2.FileDescriptorProto.FromString(b64decode(writer.text, validate=True))
         except (ValueError, message.DecodeError):
@@ -82,7 +82,7 @@ class ProtobufCodec(SchemaCodec):
 
         return decode
 
-    def rewriter(self, subject: Source) -> Rewriter:
+    def rewriter(self, subject: SchemaDefinition) -> Rewriter:
         files = _files(subject)
         indexes = next(
             (path for path, name in written_paths(files[0], files[0].name).items() if name == self._name), None
@@ -109,7 +109,7 @@ class _Member(NamedTuple):
     label: int = 0
 
 
-def _files(source: Source) -> list[Any]:
+def _files(source: SchemaDefinition) -> list[Any]:
     """The descriptors of a file and of all that it imports. Raises ValueError."""
     sources, names = [source], set[str]()
     for each in sources:
@@ -135,8 +135,8 @@ def _members(files: list[Any]) -> dict[str, list[_Member]]:
     return found
 
 
-def _source(file: Any, known: dict[str, Source]) -> Source:
+def _source(file: Any, known: dict[str, SchemaDefinition]) -> SchemaDefinition:
     if file.name not in known:
         imports = [(each.name, _source(each, known)) for each in file.dependencies if not is_built_in(each.name)]
-        known[file.name] = Source("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(imports))
+        known[file.name] = SchemaDefinition("PROTOBUF", b64encode(file.serialized_pb).decode(), tuple(imports))
     return known[file.name]

@@ -46,7 +46,7 @@ class Gathered:
 
 
 class Handout(Generic[K, V]):
-    """Reports to each partition's ``Progress`` what is handed out, skipped and finished."""
+    """Reports to each partition's ``ReadProgress`` what is handed out, skipped and finished."""
 
     def __init__(
         self, consumer: Consumer, life: Life, readers: Readers, topics: Sequence[Topic[K, V]], group: str | None

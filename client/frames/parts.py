@@ -10,7 +10,7 @@ from logeion.schemas import Schema, SchemaError
 from logeion.schemas.framing import KEY_HEADER, VALUE_HEADER, unframe
 from logeion.wire.errors import ConfigError
 
-from ..codecs import Source, parsed
+from ..codecs import SchemaDefinition, parsed
 from ..errors import RegistryError
 from ..net.cluster import Cluster
 from ..registry.access import NoRegistryError
@@ -93,9 +93,11 @@ def _of_protobuf(hint: Any) -> tuple[Kind, Convert]:
     return kind, lambda value: cell(as_json(value))
 
 
-async def _versions(registry: Registry, subjects: Sequence[str], *, must_exist: bool) -> dict[int | str, Source]:
+async def _versions(
+    registry: Registry, subjects: Sequence[str], *, must_exist: bool
+) -> dict[int | str, SchemaDefinition]:
     """All schemas of these subjects by their ids, the oldest first. Old records may need a deleted version."""
-    sources: dict[int | str, Source] = {}
+    sources: dict[int | str, SchemaDefinition] = {}
     for subject in subjects:
         path = f"{subject_path(subject)}/versions"
         try:
@@ -113,7 +115,7 @@ async def _versions(registry: Registry, subjects: Sequence[str], *, must_exist: 
 class _Registered:
     """The columns hold the fields of all versions. Each record is decoded by the schema that the record names."""
 
-    def __init__(self, registry: Registry, run: Run, part: str, sources: dict[int | str, Source]) -> None:
+    def __init__(self, registry: Registry, run: Run, part: str, sources: dict[int | str, SchemaDefinition]) -> None:
         self._registry, self._run = registry, run
         self._header = KEY_HEADER if part == "key" else VALUE_HEADER
         self._versions = {schema_id: parsed(source) for schema_id, source in sources.items()}

@@ -22,7 +22,7 @@ from ..positions import RECORDS_BYTES_MAX, TopicPartition
 BATCHES_KEPT = 16
 
 
-class Source(NamedTuple):
+class QueuePartition(NamedTuple):
     """A partition as share requests name it."""
 
     topic_id: str
@@ -40,7 +40,7 @@ class Lock:
     """The lock on one record, or on a range of offsets without a readable record."""
 
     node: int
-    source: Source
+    source: QueuePartition
     first: int
     last: int
     record: Record | None = None
@@ -65,9 +65,11 @@ class LockReader:
     """Makes locks of acquired ranges. A broker may send a whole batch for each record, so the last one is kept."""
 
     def __init__(self) -> None:
-        self._kept: dict[Source, tuple[BatchHeader, list[Record]]] = {}
+        self._kept: dict[QueuePartition, tuple[BatchHeader, list[Record]]] = {}
 
-    def read(self, node: int, source: Source, data: ShareFetchPartitionData) -> tuple[list[Lock], LogeionError | None]:
+    def read(
+        self, node: int, source: QueuePartition, data: ShareFetchPartitionData
+    ) -> tuple[list[Lock], LogeionError | None]:
         """A lock for each acquired offset, and the error of the first unreadable batch.
 
         Markers and the holes of compaction are acknowledged as gaps. Offsets from an unreadable batch on are released,
@@ -104,7 +106,7 @@ class LockReader:
             without_records(max(offset, readable_end), end, ACK_RELEASE)
         return locks, trouble
 
-    def _records(self, source: Source, header: BatchHeader, batch: memoryview) -> list[Record]:
+    def _records(self, source: QueuePartition, header: BatchHeader, batch: memoryview) -> list[Record]:
         kept = self._kept.pop(source, None)
         if kept is None or kept[0] != header:
             verify_crc(batch, header)

@@ -19,7 +19,7 @@ from ..errors import LockLostError, refusal, said
 from ..net.backoff import Troubles
 from ..net.retries import advise
 from ..permissions import name_permission
-from .locks import Lock, LockReader, Source
+from .locks import Lock, LockReader, QueuePartition
 from .running import RunningJobs
 from .session import BrokerSession, Flight
 from .waiting import WaitingJobs
@@ -82,7 +82,7 @@ class WorkerMachine:
         news, self._news = self._news, News()
         return news
 
-    def lead(self, leaders: Mapping[Source, int]) -> None:
+    def lead(self, leaders: Mapping[QueuePartition, int]) -> None:
         """Sets the assigned partitions that have a leader."""
         for session in self._sessions.values():
             session.wanted = set()
@@ -295,14 +295,16 @@ class WorkerMachine:
                 return session.fetch(room, self._max_bytes, wait_ms, now)
         return None
 
-    def _make_error(self, code: int, message: str | None, source: Source | None = None) -> KafkaError:
+    def _make_error(self, code: int, message: str | None, source: QueuePartition | None = None) -> KafkaError:
         where = f"{source.topic}[{source.partition}] of " if source else ""
         error = refusal(code, f"{where}group {self._group!r}", message)
         if "the WRITE permission" in str(error):  # the broker names the dead-letter topic
             return error
         return name_permission(error, "READ", topic=source.topic if source else "", group=self._group)
 
-    def _fetched(self, session: BrokerSession, source: Source, entry: apis.ShareFetchPartitionData, now: float) -> None:
+    def _fetched(
+        self, session: BrokerSession, source: QueuePartition, entry: apis.ShareFetchPartitionData, now: float
+    ) -> None:
         if entry.error_code:
             self._pause(session, self._make_error(entry.error_code, entry.error_message, source), now)
         if not entry.acquired_records:

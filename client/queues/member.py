@@ -14,7 +14,7 @@ from ..admin.queues import needs_queues
 from ..net.cluster import Cluster
 from ..net.coordinators import GROUP, Coordinator
 from ..net.retries import backoff_s
-from .locks import Source
+from .locks import QueuePartition
 
 log: logging.Logger = logging.getLogger("logeion.client")
 
@@ -65,7 +65,7 @@ class ShareMember:
             return backoff_s(self._empty_beats)
         return max(answer.heartbeat_interval_ms / 1000, backoff_s(1))
 
-    def leaders(self) -> tuple[dict[Source, int], bool]:
+    def leaders(self) -> tuple[dict[QueuePartition, int], bool]:
         """The leaders of the assigned partitions, as far as the metadata has them, and whether it has all."""
         metadata, found = self._cluster.metadata, {}
         for name in self._topics:
@@ -73,7 +73,7 @@ class ShareMember:
             for partition in self.assigned.get(info.topic_id, ()) if info is not None else ():
                 with contextlib.suppress(errors.KafkaError):
                     node, _, topic_id = metadata.leading(name, partition)
-                    found[Source(topic_id, partition, name)] = node
+                    found[QueuePartition(topic_id, partition, name)] = node
         return found, len(found) == sum(map(len, self.assigned.values()))
 
     async def leave(self) -> None:

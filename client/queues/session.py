@@ -10,7 +10,7 @@ from operator import attrgetter
 from logeion.wire import apis
 from logeion.wire.reasons import REQUEST_REASONS_MAX, Reason
 
-from .locks import Lock, Source
+from .locks import Lock, QueuePartition
 
 EPOCH_MAX = 2**31 - 1
 
@@ -24,8 +24,8 @@ class Flight:
     node: int
     request: Request
     sent_at: float
-    acknowledged: dict[Source, dict[Lock, int]]
-    sources: set[Source] = field(default_factory=set)  # the partitions that the answer may name
+    acknowledged: dict[QueuePartition, dict[Lock, int]]
+    sources: set[QueuePartition] = field(default_factory=set)  # the partitions that the answer may name
 
 
 class BrokerSession:
@@ -35,9 +35,9 @@ class BrokerSession:
         self.node = node
         self._group, self._member_id = group, member_id
         self.epoch: int = apis.OPEN_SHARE_SESSION
-        self.wanted: set[Source] = set()  # the assigned partitions that this broker leads
-        self._known: set[Source] = set()  # the partitions that the broker has in the session
-        self.locks: dict[tuple[Source, int], Lock] = {}
+        self.wanted: set[QueuePartition] = set()  # the assigned partitions that this broker leads
+        self._known: set[QueuePartition] = set()  # the partitions that the broker has in the session
+        self.locks: dict[tuple[QueuePartition, int], Lock] = {}
         self.unsent: dict[Lock, int] = {}
         self.flight: Flight | None = None
         self.lock_s: float = 0.0
@@ -119,8 +119,8 @@ class BrokerSession:
         if not self.locks:
             self.renew_at = math.inf
 
-    def _take_unsent(self) -> dict[Source, dict[Lock, int]]:
-        taken: dict[Source, dict[Lock, int]] = {}
+    def _take_unsent(self) -> dict[QueuePartition, dict[Lock, int]]:
+        taken: dict[QueuePartition, dict[Lock, int]] = {}
         reasons = 0
         for lock in list(self.unsent):
             reasons += lock.reason is not None
@@ -132,7 +132,9 @@ class BrokerSession:
         return taken
 
 
-def _topics(sources: Iterable[Source], acknowledged: dict[Source, dict[Lock, int]]) -> list[apis.ShareTopic]:
+def _topics(
+    sources: Iterable[QueuePartition], acknowledged: dict[QueuePartition, dict[Lock, int]]
+) -> list[apis.ShareTopic]:
     topics: dict[str, list[apis.SharePartition]] = {}
     for source in sorted(sources):
         partition = apis.SharePartition(source.partition, _ranges(acknowledged.get(source, {})))

@@ -13,7 +13,7 @@ from logeion.schemas.errors import shortened
 from logeion.schemas.limits import REFERENCES_MAX
 
 from .. import clock
-from ..codecs import Source
+from ..codecs import SchemaDefinition
 from ..errors import RegistryError, RegistryUnavailableError
 from ..net.cluster import Cluster
 from ..net.retries import backoff_s
@@ -155,7 +155,9 @@ class Registry:
         kind = "ids" if isinstance(schema_id, int) else "guids"
         return await self.call("GET", f"/schemas/{kind}/{schema_id}?format=serialized", Stored)
 
-    async def source(self, stored: Stored, known: dict[tuple[str, int], Source | None] | None = None) -> Source:
+    async def source(
+        self, stored: Stored, known: dict[tuple[str, int], SchemaDefinition | None] | None = None
+    ) -> SchemaDefinition:
         """The schema with all that it refers to. ``known`` has the references that were asked for."""
         known = {} if known is None else known
         imports = []
@@ -169,9 +171,11 @@ class Registry:
             if (imported := known.get(place)) is None:
                 raise RegistryError(f"a schema refers to itself, or to more than {REFERENCES_MAX} other schemas")
             imports.append((reference.name, imported))
-        return Source(stored.format, stored.text, tuple(imports))
+        return SchemaDefinition(stored.format, stored.text, tuple(imports))
 
-    async def body_of(self, source: Source, *, register: bool, known: dict[str, int] | None = None) -> dict[str, Any]:
+    async def body_of(
+        self, source: SchemaDefinition, *, register: bool, known: dict[str, int] | None = None
+    ) -> dict[str, Any]:
         """The schema as the registry takes it. Each import is found under its own name, or registered there."""
         known = {} if known is None else known
         for name, imported in source.imports:

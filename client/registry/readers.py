@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, cast
 from logeion.wire.records import Record as RawRecord
 
 from .. import clock
-from ..codecs import SchemaCodec, Source
+from ..codecs import SchemaCodec, SchemaDefinition
 from ..errors import RegistryError
 from ..net.cluster import Cluster
 from ..positions import TopicPartition
@@ -42,7 +42,7 @@ class Readers:
 
     def __init__(self, cluster: Cluster) -> None:
         self._errands = Errands(cluster, cluster.deadline_s)
-        self._decoders: dict[Wanted, tuple[Callable[[bytes], Any], Source]] = {}
+        self._decoders: dict[Wanted, tuple[Callable[[bytes], Any], SchemaDefinition]] = {}
         self._unknown: dict[Wanted, str] = {}
 
     def of(self, topic: Topic[Any, Any]) -> Read:
@@ -71,7 +71,7 @@ class Readers:
 
         return read
 
-    def unframed(self, codec: SchemaCodec, raw: RawRecord) -> tuple[bytes, Source]:
+    def unframed(self, codec: SchemaCodec, raw: RawRecord) -> tuple[bytes, SchemaDefinition]:
         """What follows the id in a value that the codec has just read, and the schema by which it was read."""
         from logeion.schemas.framing import VALUE_HEADER, unframe
 
@@ -106,7 +106,11 @@ class Readers:
         elif stored.format != codec.source.format:
             keep(self._unknown, wanted, f"its schema {schema_id} is {stored.format}, not {codec.source.format}")
         else:
-            source = await registry.source(stored) if stored.format == "AVRO" else Source(stored.format, stored.text)
+            source = (
+                await registry.source(stored)
+                if stored.format == "AVRO"
+                else SchemaDefinition(stored.format, stored.text)
+            )
             try:
                 keep(self._decoders, wanted, (await asyncio.to_thread(codec.decoder, source), source))
             except (ValueError, RecursionError) as cause:

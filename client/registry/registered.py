@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from ..codecs import Rewriter, SchemaCodec, Source
+from ..codecs import Rewriter, SchemaCodec, SchemaDefinition
 from ..errors import ClientError, RegistryError
 from ..net.cluster import Cluster
 from ..topics import Topic
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 log: logging.Logger = logging.getLogger("logeion.client")
 
 # (topic, part, schema, path to a Protobuf message)
-Entry = tuple[str, str, Source, object]
+Entry = tuple[str, str, SchemaDefinition, object]
 
 
 class UnregisteredError(ClientError):
@@ -82,7 +82,7 @@ class Registered:
         start = prefix(schema_id, indexes)
         keep(self._framers, entry, start.__add__ if rewrite is None else partial(_rewritten, subject, start, rewrite))
 
-    async def _own_id(self, registry: Registry, subject: str, source: Source) -> int:
+    async def _own_id(self, registry: Registry, subject: str, source: SchemaDefinition) -> int:
         body = await registry.body_of(source, register=self._may_register)
         if not self._may_register:
             return (await registry.find(subject, body)).id
@@ -104,7 +104,7 @@ class Registered:
         self._errands.close()
 
 
-async def unit_change(registry: Registry, subject: str, source: Source) -> str:
+async def unit_change(registry: Registry, subject: str, source: SchemaDefinition) -> str:
     """Says which scales and units of the subject's newest version a schema changes; empty if none."""
     if source.format != "AVRO":
         return ""

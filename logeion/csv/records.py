@@ -38,7 +38,7 @@ class _UnfinishedError(Exception):
     """The lines end within a row, and the file goes on."""
 
 
-class _Source:
+class _LineFeeder:
     """Gives ``csv`` the lines. It raises csv.Error in place of a line that gives its row too many cells."""
 
     def __init__(self, lines: list[str], separator: str, quotes: bool, last: bool) -> None:
@@ -46,7 +46,7 @@ class _Source:
         self._lines, self._separator, self._quotes, self._last = lines, separator, quotes, last
         self._separators = self._allowed = 0
 
-    def __iter__(self) -> _Source:
+    def __iter__(self) -> _LineFeeder:
         return self
 
     def __next__(self) -> str:
@@ -81,7 +81,7 @@ def is_dashed(line: str) -> bool:
 
 def split(lines: list[str], separator: str, quotes: bool, last: bool) -> Iterator[Record]:
     """The complete rows. Cells lose the spaces around them, unless they are in quotes. ``last``: the file ends here."""
-    source = _Source(lines, separator, quotes, last)
+    source = _LineFeeder(lines, separator, quotes, last)
     reader = _reader(source, separator, quotes)
     while (first := source.next) < len(lines):
         source.first = first

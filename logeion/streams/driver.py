@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from typing import Any, TypeVar
 
-from logeion.client.codecs import SchemaCodec, Source
+from logeion.client.codecs import SchemaCodec, SchemaDefinition
 from logeion.client.partitioner import by_murmur2
 from logeion.client.positions import TopicPartition
 from logeion.client.producer.record_bytes import GivenHeaders, checked_headers, checked_timestamp
@@ -58,7 +58,7 @@ class Driver:
         self._schemas: list[Schemas] = []  # of each store
         # In place of a registry: by topic, partition and offset, the codecs that have written an Avro record.
         self._writers: dict[tuple[str, int, int], dict[str, SchemaCodec]] = {}
-        self._decoders: dict[tuple[SchemaCodec, Source], Callable[[bytes], Any]] = {}
+        self._decoders: dict[tuple[SchemaCodec, SchemaDefinition], Callable[[bytes], Any]] = {}
         self._machines: list[Machine] = []
         self._read: dict[TopicPartition, int] = {}
         self.crash()
@@ -173,7 +173,7 @@ class Driver:
 
         return topic.read_by(reader("key"), reader("value"), where, raw)
 
-    def _unframe(self, codec: SchemaCodec, record: Record[Any, Any], raw: RawRecord) -> tuple[bytes, Source]:
+    def _unframe(self, codec: SchemaCodec, record: Record[Any, Any], raw: RawRecord) -> tuple[bytes, SchemaDefinition]:
         writers = self._writers.get((record.topic, record.partition, record.offset), {})
         return raw.value or b"", writers.get("value", codec).source
 

@@ -41,7 +41,7 @@ Handler = Callable[[Record[K, V], Task], object]
 EventTime = Callable[[Record[K, V]], int]
 
 
-class Source(msgspec.Struct):
+class ProcessorInput(msgspec.Struct):
     """An input, with its handlers in the order of their definition.
 
     ``routes`` are the repartitioned inputs that are made of it. With ``read_ahead`` its records come before all others.
@@ -51,7 +51,7 @@ class Source(msgspec.Struct):
     is_table: bool
     time: EventTime[Any, Any] | None = None
     handlers: list[Handler[Any, Any]] = []
-    routes: dict[str, Source] = {}
+    routes: dict[str, ProcessorInput] = {}
     read_ahead: bool = False
 
     @property
@@ -112,8 +112,8 @@ class Processor:
         self.dead_letters: str = dead_letters
         self.idle_s: float | None = idle
         self.check_keys: bool = check_keys
-        self.sources: dict[str, Source] = {}  # the topics of which each task reads one partition
-        self.routes: dict[str, Source] = {}  # the repartitioned inputs
+        self.sources: dict[str, ProcessorInput] = {}  # the topics of which each task reads one partition
+        self.routes: dict[str, ProcessorInput] = {}  # the repartitioned inputs
         self.exchange: str = f"{name}-repartition"  # one of the sources, if there are routes
         self._repartitioned: dict[str, Repartitioned[Any, Any]] = {}
         self.states: list[State[Any, Any]] = []  # those with a changelog
@@ -368,7 +368,7 @@ class Processor:
         raise ConfigError(f"processor {self.name!r} reads nothing: give it a handler with on(…) or window(…)")
 
     @property
-    def handled(self) -> dict[str, Source]:
+    def handled(self) -> dict[str, ProcessorInput]:
         """Internal: the inputs with handlers, repartitioned or not."""
         return {name: source for name, source in self.sources.items() if source.handlers} | self.routes
 
@@ -388,16 +388,16 @@ class Processor:
             raise ConfigError(f"processor {self.name!r} has a table, timer or window named {name!r} already")
         return f"{self.name}-{name}-changelog"
 
-    def _source(self, topic: Topic[Any, Any], time: EventTime[Any, Any] | None, *, is_table: bool) -> Source:
+    def _source(self, topic: Topic[Any, Any], time: EventTime[Any, Any] | None, *, is_table: bool) -> ProcessorInput:
         home = self.sources
         if isinstance(topic, Repartitioned):
             origin = topic.origin.with_tombstones() if is_table else topic.origin
             home = self._source(origin, None, is_table=is_table).routes
-            self.sources.setdefault(self.exchange, Source(Topic(self.exchange), is_table=True))
+            self.sources.setdefault(self.exchange, ProcessorInput(Topic(self.exchange), is_table=True))
         source = home.get(_typed(topic).name)
         if source is None or source.is_table != is_table:
             self._check_unused(topic.name)
-            source = home[topic.name] = Source(topic, is_table)
+            source = home[topic.name] = ProcessorInput(topic, is_table)
             if home is not self.sources:
                 self.routes[topic.name] = source
         if source.topic.types != topic.types or (time and source.time and time is not source.time):

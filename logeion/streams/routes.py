@@ -70,7 +70,7 @@ class Batch(msgspec.Struct, array_like=True, tag=1):
     stopped: bool
 
 
-class Progress(msgspec.Struct):
+class ExchangeProgress(msgspec.Struct):
     """What a checkpoint keeps of a repartitioned input: what the task has sent, and what it has taken of each sender.
 
     ``routes`` has the routes by which it has sent any record.

@@ -52,7 +52,7 @@ class SetAside(msgspec.Struct, frozen=True):
         return inside or stem == names.parse(self.ref.name)
 
 
-class Source(msgspec.Struct, frozen=True, kw_only=True):
+class TieredPartition(msgspec.Struct, frozen=True, kw_only=True):
     """The partition that a manifest belongs to. ``settings`` are those that are set on the topic."""
 
     cluster_id: str
@@ -71,7 +71,7 @@ class Source(msgspec.Struct, frozen=True, kw_only=True):
 class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     """Each span begins where the span before it ends. The first one holds ``log_start``."""
 
-    source: Source
+    source: TieredPartition
     generation: int
     epoch: int
     # Grows with each write, so that no version tag comes back.

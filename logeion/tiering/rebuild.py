@@ -16,7 +16,7 @@ from logeion.wire.batch import BatchHeader, iter_headers
 
 from . import names, objects
 from .chunks import Chunk, Index
-from .manifest import Manifest, SetAside, Source, Span
+from .manifest import Manifest, SetAside, Span, TieredPartition
 from .names import Stem
 from .objects import DamagedObjectError, Ref
 from .remote_log import RemoteLog
@@ -45,7 +45,7 @@ class _Segment(NamedTuple):
     modified_ms: int
 
 
-async def rebuild(remote: RemoteLog, source: Source, now_ms: int, start: int = 0) -> Rebuilt:
+async def rebuild(remote: RemoteLog, source: TieredPartition, now_ms: int, start: int = 0) -> Rebuilt:
     """The newest leader's history, without the records below ``start``. Raises ``StoreError`` and ``GapError``."""
     listing = {found.key.removeprefix(remote.prefix): found async for found in walk(remote.store, remote.prefix)}
     stems = {name: stem for name in listing if (stem := names.parse(name))}

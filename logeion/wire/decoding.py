@@ -19,7 +19,7 @@ import msgspec
 from .error_base import MalformedError, TruncatedError
 from .fields import Struct
 from .plan import FIXED, Field, fields_of, ordered, size_min
-from .source import Source
+from .source import FunctionSource
 from .varints import read_uvarint, skip_tags
 
 Decoder = Callable[[memoryview, int, int], tuple[Any, int]]
@@ -52,7 +52,7 @@ def compile_stepping_decoder(message: type[Struct], version: int, flexible: bool
 def _compile(
     message: type[Struct], version: int, flexible: bool, elements_max: int, short_strings: bool, *, steps: bool
 ) -> Any:
-    source = Source(f"decode_{message.__name__}_v{version}{'_in_steps' * steps}")
+    source = FunctionSource(f"decode_{message.__name__}_v{version}{'_in_steps' * steps}")
     source.constants["many"] = partial(_many, elements_max)
     source.line(f"k = {elements_max}")
     writer = _Writer(source, version, flexible, short_strings, steps)
@@ -102,7 +102,7 @@ _HELPERS = {
 class _Writer:
     """Writes the code that reads values. Call ``flush`` before any line that uses ``p`` or a pending variable."""
 
-    def __init__(self, source: Source, version: int, flexible: bool, short_strings: bool, steps: bool) -> None:
+    def __init__(self, source: FunctionSource, version: int, flexible: bool, short_strings: bool, steps: bool) -> None:
         self.short_strings = short_strings
         self.steps = steps
         self.source = source

@@ -19,7 +19,7 @@ from .buffers import Buffer
 from .error_base import EncodeError
 from .fields import Struct
 from .plan import FIXED, Field, fields_of, ordered
-from .source import Source
+from .source import FunctionSource
 from .varints import uvarint
 
 STEP_BYTES = 4_096
@@ -45,7 +45,7 @@ def compile_stepping_encoder(message: type[Struct], version: int, flexible: bool
 
 
 def _compile(message: type[Struct], version: int, flexible: bool, *, steps: bool) -> Any:
-    source = Source(f"encode_{message.__name__}_v{version}{'_in_steps' * steps}")
+    source = FunctionSource(f"encode_{message.__name__}_v{version}{'_in_steps' * steps}")
     writer = _Writer(source, version, flexible, steps)
     if steps:
         source.line(f"s = {STEP_BYTES}")
@@ -89,7 +89,7 @@ _HELPERS = {
 class _Writer:
     """Writes the code that encodes values. Call ``flush`` before any line that uses the buffer."""
 
-    def __init__(self, source: Source, version: int, flexible: bool, steps: bool) -> None:
+    def __init__(self, source: FunctionSource, version: int, flexible: bool, steps: bool) -> None:
         self.steps = steps
         self.source = source
         self.version = version

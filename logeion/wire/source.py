@@ -7,7 +7,7 @@ import struct
 from typing import Any
 
 
-class Source:
+class FunctionSource:
     """The lines of one function, its constants, and new names for its variables."""
 
     def __init__(self, name: str) -> None:

@@ -19,7 +19,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import logeion
-from logeion.client.codecs import Source, schema_codec
+from logeion.client.codecs import SchemaDefinition, schema_codec
 from logeion.schemas import incompatibilities, parse
 
 
@@ -96,7 +96,7 @@ def written(schema: Any, value: object) -> bytes:
 
 
 def read_as(kind: Any, schema: Any, value: object) -> Any:
-    return schema_codec(kind, "avro").decoder(Source("AVRO", json.dumps(schema)))(written(schema, value))
+    return schema_codec(kind, "avro").decoder(SchemaDefinition("AVRO", json.dumps(schema)))(written(schema, value))
 
 
 def record(name: str, /, **fields: Any) -> dict[str, Any]:
@@ -136,7 +136,7 @@ def test_each_cut_of_a_payload_is_an_error() -> None:
 
 def test_a_few_bytes_cannot_claim_much_memory_or_the_whole_stack() -> None:
     schema = record("Card", number="string", nothing={"type": "array", "items": "null"}, next=["null", "Card"])
-    decode = schema_codec(Card, "avro").decoder(Source("AVRO", json.dumps(schema)))
+    decode = schema_codec(Card, "avro").decoder(SchemaDefinition("AVRO", json.dumps(schema)))
     with pytest.raises(ValueError, match="hold no data"):
         decode(b"\0" + written("long", 2**60))
     with pytest.raises(ValueError, match="too deeply"):
@@ -145,7 +145,7 @@ def test_a_few_bytes_cannot_claim_much_memory_or_the_whole_stack() -> None:
     doubling = record("n0.Card")
     for level in range(1, 25):
         doubling = record(f"n{level}.Card", x=doubling, y=f"n{level - 1}.Card")
-    source = Source("AVRO", json.dumps(record("Card", number="string", x=doubling)))
+    source = SchemaDefinition("AVRO", json.dumps(record("Card", number="string", x=doubling)))
     assert schema_codec(Card, "avro").decoder(source)(b"\0") == Card("")
     with pytest.raises(ValueError, match="too many values"):
         schema_codec(Tree, "avro").decoder(source)(b"\0")

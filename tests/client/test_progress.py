@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 from logeion.client.aio import subscriber
 from logeion.client.consumer.commits import Commits
 from logeion.client.errors import DeadlineError
-from logeion.client.progress import Progress
+from logeion.client.progress import ReadProgress
 from logeion.client.topics import Topic
 from logeion.errors import CoordinatorLoadInProgressError
 from tests.client.fakes import OFFSET_COMMIT, FakeCluster
@@ -65,7 +65,7 @@ def letters(monkeypatch):
 
 @given(st.lists(st.sampled_from(["good", "bad", "marker", "hand out", "finish"]), max_size=40))
 def test_a_commit_never_goes_back_or_passes_an_unfinished_record(steps):
-    progress, unfinished, end, last = Progress(0), [], 0, -1
+    progress, unfinished, end, last = ReadProgress(0), [], 0, -1
     for step in steps:
         if step == "hand out":
             progress.handed = progress.gathered

@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from logeion.client.admin.redrive import job_of, letter_of
 from logeion.client.errors import ConnectionLostError
-from logeion.client.queues.locks import Lock, LockReader, Source
+from logeion.client.queues.locks import Lock, LockReader, QueuePartition
 from logeion.client.queues.machine import BURST_S, LEFT_S, OVERDUE_S, WorkerMachine
 from logeion.client.queues.session import Flight
 from logeion.client.queues.waiting import WaitingJobs
@@ -19,7 +19,7 @@ from logeion.wire.apis import ACK_ACCEPT, ACK_GAP, ACK_REJECT, ACK_RELEASE, ACK_
 from logeion.wire.reasons import REQUEST_REASONS_MAX, Reason
 from logeion.wire.records import Record, build_batch
 
-A, B = Source("id", 0, "jobs"), Source("id", 1, "jobs")
+A, B = QueuePartition("id", 0, "jobs"), QueuePartition("id", 1, "jobs")
 LOCK_S = 30.0
 
 
@@ -27,7 +27,7 @@ def batch(offsets: Sequence[int]) -> bytes:
     return bytes(build_batch([Record(offset, 0, None, b"job") for offset in offsets], base_offset=offsets[0]))
 
 
-def worker(max_jobs: int, *sources: Source) -> WorkerMachine:
+def worker(max_jobs: int, *sources: QueuePartition) -> WorkerMachine:
     """A worker whose program asks for a job. Node 0 leads A, and node 1 leads B."""
     machine = WorkerMachine("group", "member", max_jobs=max_jobs, max_bytes=2**20, job_timeout_s=3600.0)
     machine.lead({source: source.partition for source in sources})

@@ -18,7 +18,7 @@ import pytest
 
 import logeion
 from logeion import Topic, streams
-from logeion.client.codecs import Source, schema_codec
+from logeion.client.codecs import SchemaDefinition, schema_codec
 from logeion.client.codecs.avro_units import changed_units
 from logeion.testing import Registry
 from tests.client.fronts import front_of
@@ -59,8 +59,8 @@ PAYMENT, PAID = (
 )
 
 
-def avro(schema: Any) -> Source:
-    return Source("AVRO", json.dumps(schema))
+def avro(schema: Any) -> SchemaDefinition:
+    return SchemaDefinition("AVRO", json.dumps(schema))
 
 
 def rewritten(kind: Any, value: Any, schema: Any) -> bytes:

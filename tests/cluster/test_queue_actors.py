@@ -315,7 +315,9 @@ def test_a_reset_replaces_a_running_queue_and_an_idle_queue_ends(cluster: Cluste
     with topic.member("a") as member:
         member.take()
         assert member.ack((0, 3, ACCEPT)) == 0
-        assert ask_store(cluster, m.ResetQueues(group="reset", partitions=[(topic.id, 0, m.Progress(2))])) == m.Done()
+        assert (
+            ask_store(cluster, m.ResetQueues(group="reset", partitions=[(topic.id, 0, m.QueueProgress(2))])) == m.Done()
+        )
         assert member.take() == [(2, 4, 1)]
     until(lambda: not queue_of(topic), READY_S, "the idle queue ends", pause_s=0.05)
     with topic.member("b") as member:

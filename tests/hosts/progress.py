@@ -12,7 +12,7 @@ import msgspec
 SUCCESSES = (b'{"f":"send","type":"ok"', b'{"f":"commit","type":"ok"')
 
 
-class Progress:
+class LoadProgress:
     """What one load does from now on.
 
     In every partition its producer must get a new record acknowledged, and its group must commit that record.
@@ -51,7 +51,7 @@ def stalled_clients(
     histories: Mapping[str, Path], keys: Sequence[str], seconds: float, excused: Set[str] = frozenset()
 ) -> set[str]:
     """Wait until all clients but the excused ones have made progress. Returns those that have not in this time."""
-    loads = {name: Progress(history, keys) for name, history in histories.items()}
+    loads = {name: LoadProgress(history, keys) for name, history in histories.items()}
     deadline = time.monotonic() + seconds
     while True:
         is_late = time.monotonic() >= deadline

@@ -12,13 +12,13 @@ import pytest
 from tests.harness.chaos import Outcome
 from tests.harness.loads.common import History
 from tests.hosts import chaos, plants, results
-from tests.hosts.progress import Progress, stalled_clients
+from tests.hosts.progress import LoadProgress, stalled_clients
 
 
 def test_only_new_records_of_every_partition_count_as_progress(tmp_path: Path) -> None:
     path, keys = tmp_path / "history", ["t-0", "t-1"]
     history, before = History(path, 0), time.monotonic()
-    progress = Progress(path, keys)
+    progress = LoadProgress(path, keys)
 
     def stalled_after(operation: str, outcome: str, value: object, began: float = 0.0) -> list[str]:
         history.write(operation, outcome, 1, began or time.monotonic(), value)

@@ -67,5 +67,5 @@ class LogeionSource(contextlib.ExitStack):
         return f"kill -9 of the nodes {nodes}"
 
 
-Source = KafkaSource | LogeionSource
-SOURCES: dict[str, type[Source]] = {"kafka": KafkaSource, "logeion": LogeionSource}
+AnySource = KafkaSource | LogeionSource
+SOURCES: dict[str, type[AnySource]] = {"kafka": KafkaSource, "logeion": LogeionSource}

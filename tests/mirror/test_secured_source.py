@@ -42,7 +42,7 @@ RIGHTS = {
 }
 
 
-class Source:
+class SecuredSource:
     """The mirror logs in as bob. The tests are the anonymous super user at ``bootstrap``."""
 
     def __init__(self, files: Secrets, addresses: dict[str, str], client: logeion.Client) -> None:
@@ -79,14 +79,14 @@ class Source:
 
 
 @pytest.fixture(scope="module")
-def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Source]:
+def source(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SecuredSource]:
     require_kafka()
     files = Secrets(tmp_path_factory.mktemp("source"))
     with (
         secured_kafka(files, KAFKA_SETTINGS | ACLS, QUICK_JVM) as (_, addresses),
         logeion.connect(addresses["PLAINTEXT"]) as client,
     ):
-        yield Source(files, addresses, client)
+        yield SecuredSource(files, addresses, client)
 
 
 @contextlib.contextmanager
@@ -103,7 +103,7 @@ def target(folder: Path) -> Iterator[tuple[Broker, logeion.Admin]]:
 @pytest.mark.parametrize(
     "login", marked(pytest.mark.release, ["SCRAM-SHA-512", "PLAIN", "certificate"], but=["SCRAM-SHA-512"])
 )
-def test_rights_to_read_and_describe_are_enough(source: Source, tmp_path: Path, login: str) -> None:
+def test_rights_to_read_and_describe_are_enough(source: SecuredSource, tmp_path: Path, login: str) -> None:
     with target(tmp_path) as (broker, admin):
         here = broker.bootstrap
         shown = mirror(here, "create", "moving", "--from", source.profile(tmp_path / "login", login), "orders")
@@ -121,7 +121,7 @@ def test_rights_to_read_and_describe_are_enough(source: Source, tmp_path: Path, 
         assert secret not in shown + broker.log.read_text()
 
 
-def test_a_wrong_address_password_or_right_is_named_and_changes_nothing(source: Source, tmp_path: Path) -> None:
+def test_a_wrong_address_password_or_right_is_named_and_changes_nothing(source: SecuredSource, tmp_path: Path) -> None:
     closed, other_ca = f"127.0.0.1:{free_ports(1)[0]}", str(source.files.folder / "other-ca.pem")
     mistakes = [
         ({"bootstrap.servers": closed}, ["orders"], [closed, "refused", "--from"]),
@@ -143,7 +143,7 @@ def test_a_wrong_address_password_or_right_is_named_and_changes_nothing(source: 
 
 
 @pytest.mark.release
-def test_a_right_that_is_taken_away_shows_until_it_is_given_back(source: Source, tmp_path: Path) -> None:
+def test_a_right_that_is_taken_away_shows_until_it_is_given_back(source: SecuredSource, tmp_path: Path) -> None:
     denial = Acl("bob", "read", "topic", "revoked", deny=True)
     with target(tmp_path) as (broker, admin):
 

@@ -55,13 +55,13 @@ def shown(host: Host) -> Figures | None:
 
 
 def test_a_process_tells_recent_rates_and_each_failure_once(tmp_path, monkeypatch):
-    class Source:
+    class LagSource:
         def left(self):
             return {("g", "t", "0"): 3, ("g", "t", "1"): 4}
 
     for metric in telemetry.METRICS:
         monkeypatch.setattr(metric, "_totals" if isinstance(metric, telemetry.Counter) else "_sources", {})
-    pipe, source = tmp_path / "pipe", Source()
+    pipe, source = tmp_path / "pipe", LagSource()
     reporter = Reporter(str(pipe), 0)
 
     def told(now, last=False):

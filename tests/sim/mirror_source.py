@@ -93,7 +93,7 @@ class History:
 class SourceLog:
     """One partition. ``entries`` are the batches that it still has."""
 
-    def __init__(self, source: Source, start: int) -> None:
+    def __init__(self, source: SourceCluster, start: int) -> None:
         self.source, self.engine = source, source.engine
         self.name = f"the source's {TOPIC}-{len(source.logs)}"
         self.first_start = start
@@ -208,7 +208,7 @@ class SourceLog:
         self.source.wake(f"{self.name} is compacted: it lacks {sorted(history.compacted)}")
 
 
-class Source:
+class SourceCluster:
     """What the brokers share. ``changes`` counts all that a promotion must not miss."""
 
     def __init__(self, world: MirrorWorld) -> None:
@@ -259,7 +259,7 @@ class Broker(AsyncProcess):
 
     world: MirrorWorld
 
-    def __init__(self, source: Source, number: int) -> None:
+    def __init__(self, source: SourceCluster, number: int) -> None:
         super().__init__(source.world, f"source {number}", host=number)
         self.source = source
         self.news = asyncio.Event()

@@ -30,7 +30,7 @@ from tests.sim.cluster_world import CALM_S, ClusterWorld, main
 from tests.sim.mirror_clients import Application, Operator
 from tests.sim.mirror_faults import MirrorFaults, SourceLoad
 from tests.sim.mirror_judge import QUIET_S, MirrorJudge
-from tests.sim.mirror_source import Source
+from tests.sim.mirror_source import SourceCluster
 from tests.sim.transaction_world import Faulty, TransactionWorld
 from tests.sim.transaction_world import drawn as cluster_of
 from tests.sim.world.cleaned_judge import CleanedJudge
@@ -166,7 +166,7 @@ class MirrorWorld(TransactionWorld):
         super().__init__(seed, settings or drawn(seed))
         self.judge = _Judge(self)
         self.judge.topic = TOPIC if self.plan.compacted else ""
-        self.source = Source(self)
+        self.source = SourceCluster(self)
         self.mirror = MirrorJudge(self)
         self.operator, self.application = Operator(self), Application(self)
 

@@ -11,7 +11,7 @@ import pytest
 from logeion.actors import messages as m
 from logeion.actors.metadata.image import LOSS, ConfigChanged
 from logeion.actors.node.machine.slices import Dirty
-from logeion.actors.partition.progress import Progress
+from logeion.actors.partition.progress import FollowerTracker
 from logeion.log.formats import names
 from logeion.wire.batch import iter_headers
 from tests.sim.faults.bad_disk import restore, snapshot
@@ -203,7 +203,7 @@ def roll_back_to_the_records_of_a_leader_in_between():
 
 def test_the_records_of_a_leader_in_between_do_not_win_by_their_newer_epoch(monkeypatch):
     roll_back_to_the_records_of_a_leader_in_between()
-    monkeypatch.setattr(Progress, "may_commit_inherited", lambda *arguments: True)
+    monkeypatch.setattr(FollowerTracker, "may_commit_inherited", lambda *arguments: True)
     with pytest.raises(Violated, match="I2"):
         roll_back_to_the_records_of_a_leader_in_between()
 

@@ -9,7 +9,7 @@ import pytest
 from logeion.client.aio.subscriber import Subscriber
 from logeion.client.consumer.controls import Controls
 from logeion.client.consumer.member import Member
-from logeion.client.progress import Progress
+from logeion.client.progress import ReadProgress
 from logeion.wire.errors import UnknownMemberIdError
 from tests.sim.consumer_world import POLICIES, Violated, run_seed
 
@@ -49,7 +49,12 @@ def return_to_the_last_skip(progress):
 
 
 BESIDE_BAD_RECORDS = {
-    "a skipped record sets the commit back": (Progress, "committable", property(return_to_the_last_skip), "goes back"),
+    "a skipped record sets the commit back": (
+        ReadProgress,
+        "committable",
+        property(return_to_the_last_skip),
+        "goes back",
+    ),
     "a batch commits later batches": (Subscriber, "commit_to", lambda self, _: self.commit(), "unfinished records"),
 }
 PLANTED = BESIDE_BAD_RECORDS | {

@@ -22,7 +22,7 @@ from tests.harness.polling import until
 from tests.harness.soak import Workload, soak
 from tests.mirror import harness as h
 from tests.mirror.harness import COMMITTED, EARLIEST, ISOLATIONS, UNCOMMITTED, WITHIN_S, brief, offsets, read
-from tests.mirror.sources import SOURCES, Source
+from tests.mirror.sources import SOURCES, AnySource
 from tests.mirror.writers import COMPACTED_SOON, IN_TRANSACTIONS, TOPICS, Writers
 from tests.soak.kills import Victim, kill, main
 
@@ -45,7 +45,7 @@ VICTIMS: dict[str, Victim] = {
 class Mirroring(Workload):
     """The source's clients and its operator. Each step prints a line, so an offset can be traced to its fault."""
 
-    def __init__(self, source: Source, cluster: Cluster, seed: int) -> None:
+    def __init__(self, source: AnySource, cluster: Cluster, seed: int) -> None:
         self.source, self.cluster, self.chance = source, cluster, random.Random(seed)
         self.there, self.here = source.bootstrap, cluster.bootstrap
         self.writers = Writers(self.there, seed)

@@ -15,7 +15,7 @@ from ...messages.quorum import (
     VoterId,
 )
 from .effects import AppendLog, Effects, Send, send
-from .roles import LONG_AGO, Candidate, Leader, Progress
+from .roles import LONG_AGO, Candidate, Leader, PeerProgress
 from .state import Voter
 
 
@@ -25,7 +25,7 @@ def begin(voter: Voter, now: float, out: Effects) -> None:
     leader = Leader(began=now, term_end=log.end + 1, beat_at=now + voter.settings.heartbeat_s)
     won = voter.role
     leader.founding = isinstance(won, Candidate) and not voter.is_majority(won.granted - won.blank)
-    leader.progress = {peer: Progress(next=log.end) for peer in voter.peers}
+    leader.progress = {peer: PeerProgress(next=log.end) for peer in voter.peers}
     voter.role = leader
     _append(voter, [Entry(log.end, voter.term)], out)
     # The leader's vote for itself may be written only in this step. Entries must not be sent before that.
@@ -188,7 +188,7 @@ def add_voter(voter: Voter, leader: Leader, peer: VoterId, now: float, out: Effe
     if peer in voter.log.voters:
         raise errors.DuplicateVoterError(f"node {peer} is a voter of the metadata quorum already")
     leader.joining, leader.join_until = peer, now + voter.settings.join_s
-    leader.progress[peer] = Progress(next=voter.log.end)
+    leader.progress[peer] = PeerProgress(next=voter.log.end)
     replicate(voter, leader, peer, now, out.after)
 
 
@@ -289,7 +289,7 @@ def replicate(voter: Voter, leader: Leader, peer: VoterId, now: float, out: list
     send(out, peer, message)
 
 
-def _send_snapshot(voter: Voter, progress: Progress, peer: VoterId, now: float, out: list[Send]) -> None:
+def _send_snapshot(voter: Voter, progress: PeerProgress, peer: VoterId, now: float, out: list[Send]) -> None:
     snapshot = voter.log.snapshot
     if progress.snapshot_end != snapshot.end:
         progress.snapshot_end, progress.position = snapshot.end, 0
@@ -308,7 +308,7 @@ def _send_snapshot(voter: Voter, progress: Progress, peer: VoterId, now: float, 
     send(out, peer, message)
 
 
-def _note_answer(progress: Progress, sent: float) -> bool:
+def _note_answer(progress: PeerProgress, sent: float) -> bool:
     """Note an answer. Returns whether it answers the message with content that is under way."""
     progress.contact = max(progress.contact, sent)
     if progress.sent != sent:
@@ -317,7 +317,7 @@ def _note_answer(progress: Progress, sent: float) -> bool:
     return True
 
 
-def _note_disk(progress: Progress, message: EntriesAppended | SnapshotReceived, now: float) -> bool:
+def _note_disk(progress: PeerProgress, message: EntriesAppended | SnapshotReceived, now: float) -> bool:
     """Note whether the voter is blank. Returns False for a late answer that may speak of the voter's old, lost disk."""
     if message.blank:
         if progress.blank_since is None:
@@ -336,7 +336,7 @@ def _note_founded(voter: Voter, leader: Leader) -> None:
         leader.founding = False
 
 
-def _counts(voter: Voter, leader: Leader, progress: Progress) -> bool:
+def _counts(voter: Voter, leader: Leader, progress: PeerProgress) -> bool:
     """Whether this voter's answers count for a majority.
 
     A blank voter has forgotten its term, so even a leader that was deposed long ago could get its acknowledgement.

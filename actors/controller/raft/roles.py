@@ -76,7 +76,7 @@ class Candidate(msgspec.Struct):
     witnesses: set[VoterId] = set()
 
 
-class Progress(msgspec.Struct):
+class PeerProgress(msgspec.Struct):
     """What a leader knows of the log of one other node.
 
     Invariant: ``match`` <= the leader's end, and everything before ``match`` is on that node's disk.
@@ -113,7 +113,7 @@ class Leader(msgspec.Struct):
     beat_at: float
     last_beat: float = LONG_AGO
     """When the last round of heartbeats was sent."""
-    progress: dict[VoterId, Progress] = {}
+    progress: dict[VoterId, PeerProgress] = {}
     founding: bool = False
     """Whether the leader was elected with blank voters' votes, because all logs were empty or all voters agreed. Then
     the answers of blank voters count for a majority, too."""

@@ -118,7 +118,7 @@ async def describe_share_group_offsets(
     return apis.DescribeShareGroupOffsetsResponse(groups=await each_once(request.groups, describe))
 
 
-async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.Progress:
+async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.QueueProgress:
     """The progress that the request sets. Raises ``InvalidRequestError`` for one that no Queue could have stored."""
     given = asked.progress or apis.ShareProgress(end=asked.start_offset)
     if not 0 <= given.end <= OFFSET_MAX or not 0 <= given.dead <= OFFSET_MAX:
@@ -137,7 +137,7 @@ async def _progress(asked: apis.AlterShareGroupOffsetsRequestPartition) -> m.Pro
             raise errors.InvalidRequestError(f"the range from offset {given_range.first_offset} on is not valid")
         ranges.append(m.StoredRange(*astuple(given_range)))
         behind = given_range.last_offset + 1
-    return m.Progress(given.end, ranges, given.dead)
+    return m.QueueProgress(given.end, ranges, given.dead)
 
 
 async def _change_topics(groups: Groups, message: m.ChangeShareTopics, deadline: Deadline) -> None:
@@ -159,7 +159,7 @@ async def alter_share_group_offsets(
     """Handler of AlterShareGroupOffsets: resets a group without members, and creates it if need be."""
     group, deadline = request.group_id, Deadline(TIMEOUT_S)
     response = apis.AlterShareGroupOffsetsResponse()
-    resets: dict[Key, m.Progress] = {}
+    resets: dict[Key, m.QueueProgress] = {}
     names: dict[str, None] = {}
     async for wanted in paced(request.topics):
         answer = apis.AlterShareGroupOffsetsResponseTopic(wanted.topic_name)

@@ -45,7 +45,7 @@ from .fetch_sessions import Visit
 from .links import Link, check_client_epoch
 from .partitions import Partitions, Route
 from .slices import last_gap, take_slice
-from .sources import Source
+from .sources import FetchSource
 from .traffic import Counters
 from .visibility import (
     BEHIND,
@@ -485,7 +485,7 @@ class _Reading:
         else:
             self.unconfirmed.append(result)
 
-    def _redirects(self, source: Source, offset: int, result: FetchedPartition) -> bool:
+    def _redirects(self, source: FetchSource, offset: int, result: FetchedPartition) -> bool:
         """Whether the client is sent to a follower in its rack. The response then leaves at once, as after an error."""
         call = self.call
         node = call.partitions.follower_reads.redirect(call.exchange.connection, call.rack, source, offset, call.began)
@@ -493,7 +493,7 @@ class _Reading:
             result.preferred_read_replica, self.failed = node, True
         return node >= 0
 
-    def _read_followed(self, name: str, source: Source, asked: AskedPartition, result: FetchedPartition) -> bool:
+    def _read_followed(self, name: str, source: FetchSource, asked: AskedPartition, result: FetchedPartition) -> bool:
         """``_read`` at a follower. A client that is ahead of the follower's high watermark is not told of it."""
         call, state = self.call, source.state
         if state is not None and asked.fetch_offset <= state.high_watermark:
@@ -511,7 +511,7 @@ class _Reading:
         call.wait_lists.append(source.waiters)
         return True
 
-    def _wait_at(self, source: Source) -> None:
+    def _wait_at(self, source: FetchSource) -> None:
         """Have the call woken by the next change of this source, unless it has enough records to be answered."""
         call = self.call
         if call.patient and self.size < call.request.min_bytes:
@@ -520,7 +520,7 @@ class _Reading:
         if source.deferred or call.patient or call.visit.session_size:
             source.watch()
 
-    def _take(self, source: Source, state: Advanced, asked: AskedPartition, result: FetchedPartition) -> None:
+    def _take(self, source: FetchSource, state: Advanced, asked: AskedPartition, result: FetchedPartition) -> None:
         """Put the records from an offset below the high watermark into the result, as far as they fit."""
         offset = asked.fetch_offset
         # The first batch of a response is sent whatever its size; otherwise a large one could never be read (KIP-74).
@@ -540,7 +540,7 @@ class _Reading:
         self._slice(source, state, offset, result, max(limit, 0), committed)
 
     def _slice(
-        self, source: Source, state: Advanced, offset: int, result: FetchedPartition, limit: int, committed: bool
+        self, source: FetchSource, state: Advanced, offset: int, result: FetchedPartition, limit: int, committed: bool
     ) -> None:
         try:
             piece, aborted = take_slice(source, state, offset, limit, committed)

@@ -23,7 +23,7 @@ from ..port.connection import Connection
 from .follower_rules import NO_REPLICA, Redirects, holds, near_follower
 from .leader_lane import LeaderLane
 from .links import check_client_epoch
-from .sources import Source, Sources
+from .sources import FetchSource, Sources
 
 log: logging.Logger = logging.getLogger(__name__)
 
@@ -39,7 +39,7 @@ AGAIN_S = 0.1
 class _Watched:
     """A follower on this host in one leader epoch. Its ``source`` only holds the state, the files and the waiters."""
 
-    source: Source
+    source: FetchSource
     epoch: int
     began: float
     used_at: float
@@ -57,7 +57,7 @@ class FollowerReads:
         self._watched: dict[Key, _Watched] = {}
         self._lanes: LanePool[Key] = LanePool(cluster.loop, self._dial)
 
-    def redirect(self, connection: Connection, rack: str, source: Source, offset: int, began: float) -> int:
+    def redirect(self, connection: Connection, rack: str, source: FetchSource, offset: int, began: float) -> int:
         """At the leader: the follower to which this fetch is sent, or ``NO_REPLICA``."""
         state, key, config = source.state, source.link.key, self._cluster.config
         if rack == config.node.rack or state is None or offset > state.high_watermark or not holds(state, offset):
@@ -65,7 +65,7 @@ class FollowerReads:
         node = near_follower(self._cluster.image, key, rack, connection.listener.label)
         return node if node != NO_REPLICA and self._redirects.allow((connection.peer, key), began) else NO_REPLICA
 
-    def source(self, topic: Topic, asked: AskedPartition, rack: str) -> Source | None:
+    def source(self, topic: Topic, asked: AskedPartition, rack: str) -> FetchSource | None:
         """At another node: the follower's source; None if no in-sync follower of this rack is here.
 
         The source has no state until the follower has answered. Raises the ``KafkaError`` that sends the consumer back.
@@ -84,7 +84,7 @@ class FollowerReads:
         watched = self._watched.get(key)
         if watched is None:
             view = LogView(f"{cluster.data_dir}/{topic.name}-{asked.partition}", descriptors=self._sources.descriptors)
-            source = Source(LeaderLane(cluster, key), view, self._sources)
+            source = FetchSource(LeaderLane(cluster, key), view, self._sources)
             watched = self._watched[key] = _Watched(source, partition.leader_epoch, now, now)
             self._ask(watched, -1)
         watched.used_at, state = now, watched.source.state

@@ -39,7 +39,7 @@ from .forward import Forward
 from .held_batches import Held, HeldBatches
 from .leader_lane import LeaderLane
 from .produce_call import Part
-from .sources import Source, Sources
+from .sources import FetchSource, Sources
 from .timers import Timers
 
 log: logging.Logger = logging.getLogger(__name__)
@@ -68,7 +68,7 @@ class Link(LeaderLane):
         self.led_epoch: int = -1
         # A leader epoch, and until when requests wait for the high watermark to reach its start.
         self.watermark_wait: tuple[int, float] = (-1, 0.0)
-        self.source: Source = Source(self, view, sources)
+        self.source: FetchSource = FetchSource(self, view, sources)
         self.held_batches: HeldBatches[Part] = HeldBatches()
         self._forward: Forward | None = None
         self._probe: Watch | None = None

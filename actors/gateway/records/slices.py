@@ -13,7 +13,7 @@ from logeion.wire.records import build_batch
 
 from ...messages import Advanced, ReadFailed
 from ...storage.remote_view import RemoteReadError
-from .sources import Source
+from .sources import FetchSource
 
 # How often a slice is taken if its segment is replaced meanwhile.
 SLICE_ATTEMPTS = 3
@@ -22,7 +22,7 @@ PADDING_MAX = 64
 
 
 def take_slice(
-    source: Source, state: Advanced, offset: int, limit: int, committed: bool, passes: int = PADDING_MAX
+    source: FetchSource, state: Advanced, offset: int, limit: int, committed: bool, passes: int = PADDING_MAX
 ) -> tuple[ByteRange | None, list[AbortedTransaction]]:
     """The readable batches from ``offset`` on; the caller releases them. Raises ``KafkaError``.
 
@@ -83,7 +83,7 @@ def _padding_end(piece: ByteRange) -> int | None:
 
 
 def _remote(
-    source: Source, state: Advanced, offset: int, size: int, committed: bool
+    source: FetchSource, state: Advanced, offset: int, size: int, committed: bool
 ) -> tuple[ByteRange | None, list[AbortedTransaction]]:
     end = state.last_stable if committed else state.high_watermark
     found = source.remote(state.epoch).slice(offset, end, size, committed)
@@ -144,7 +144,7 @@ def last_gap(view: LogView, state: Advanced, offset: int, committed: bool) -> by
     return build_batch([], base_offset=end - 1, last_offset=end - 1)
 
 
-def _check_gap(source: Source, piece: ByteRange, offset: int) -> None:
+def _check_gap(source: FetchSource, piece: ByteRange, offset: int) -> None:
     """Only compaction may let a consumer skip offsets. Raises ``StorageError``, and then releases the piece."""
     image = source.link.cluster.image
     topic = image.topic_by_id(source.link.key[0])

@@ -66,9 +66,9 @@ class Sources:
         self.remote: RemoteReads = RemoteReads(cluster.system, cluster.data_dir / "run")
         self.only_gateway: bool = cluster.config.node.gateways <= 1
         # The live sources, by their slots of the bell.
-        self.live: dict[int, dict[Source, None]] = {}
+        self.live: dict[int, dict[FetchSource, None]] = {}
         # The sources that may have their leader's state file open, the oldest first. Clients need descriptors too.
-        self.open_states: OrderedDict[Source, None] = OrderedDict()
+        self.open_states: OrderedDict[FetchSource, None] = OrderedDict()
         self.open_states_max: int = shares.states
 
     def listen(self) -> None:
@@ -79,14 +79,14 @@ class Sources:
                     if not source.has_rung_state():
                         source.doubt()
 
-    def make_room_for_state(self, source: Source) -> None:
+    def make_room_for_state(self, source: FetchSource) -> None:
         """This source opens its leader's state file."""
         self.open_states[source] = None
         if len(self.open_states) > self.open_states_max:
             next(iter(self.open_states)).close_state()
 
 
-class Source:
+class FetchSource:
     """The reading side of a link. ``state`` is what is known of the log; None: nothing yet."""
 
     def __init__(self, link: LeaderLane, view: LogView, sources: Sources) -> None:

@@ -20,7 +20,7 @@ from logeion.cli.kit.common import (
     run_client,
 )
 from logeion.cli.kit.hints import again, hint_for
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import say
 from logeion.cli.kit.units import rate_of
 
@@ -135,7 +135,7 @@ def _say_lifted(output: str) -> None:
 async def _done(operations: Operations, wanted: list[TopicPartition], timeout_s: float, throttled: bool) -> None:
     """Waits until all moves of these partitions are finished. Raises CliError after ``timeout_s``."""
     until = time.monotonic() + timeout_s
-    with Progress(len(wanted)) as progress:
+    with ProgressBar(len(wanted)) as progress:
         while left := [
             reassignment
             for reassignment in await operations.reassignments()

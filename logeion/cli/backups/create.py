@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 from logeion.cli.kit.common import count
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.groups import Groups
 from logeion.client.admin.operations import Operations
@@ -206,7 +206,7 @@ async def _rounds(source: SourceCluster, copies: dict[TopicPartition, Copy]) -> 
 
 async def _extend(copies: dict[TopicPartition, Copy], tails: dict[TopicPartition, cut.Tail]) -> None:
     order = sorted(copies, key=lambda tp: not _is_repartition(tp))
-    with Progress(sum(tails[tp].end - copy.end for tp, copy in copies.items())) as progress:
+    with ProgressBar(sum(tails[tp].end - copy.end for tp, copy in copies.items())) as progress:
         await for_each(order, lambda tp: copies[tp].extend(tails[tp], lambda step: progress.advance(step, tp.topic)))
 
 

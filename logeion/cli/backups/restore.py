@@ -12,7 +12,7 @@ from typing import cast
 from logeion.actors.rules.schemas_topic import SCHEMAS_TOPIC
 from logeion.cli.kit.common import NOT_AUTHORISED, CliError, count
 from logeion.cli.kit.hints import again
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import note, say
 from logeion.client.admin.access import checked_result
 from logeion.client.admin.admin import CREATE_TOPICS, Admin
@@ -206,7 +206,7 @@ class Restore:
             for index, saved in enumerate(topic.partitions)
         ]
         producer = None if self._keeps_offsets else await new_producer(self._cluster)
-        with Progress(topic.size) as progress:
+        with ProgressBar(topic.size) as progress:
 
             def advance(size: int) -> None:
                 progress.advance(size, topic.name)

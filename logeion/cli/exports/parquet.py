@@ -10,7 +10,7 @@ import msgspec
 import pyarrow as pa
 import pyarrow.parquet
 
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.client.errors import GapError
 from logeion.client.frames.scan import Piece, TopicScan
 from logeion.client.frames.source import Span
@@ -46,7 +46,7 @@ def write(scan: TopicScan, spans: list[Span], folder: Folder, file_records: int)
             yield piece
 
     stopped: DecodeError | GapError | None = None
-    with Progress(sum(span.end - span.start for span in spans)) as progress:
+    with ProgressBar(sum(span.end - span.start for span in spans)) as progress:
         for span in spans:
             pieces, start = pieces_of(span), span.start
             try:

@@ -16,7 +16,7 @@ SHOWN_AFTER_S = 0.5
 DRAWN_EVERY_S = 0.1
 
 
-class Progress:
+class ProgressBar:
     """The progress of one piece of work. ``at`` may be called very often. Without a ``total`` there is no bar."""
 
     def __init__(self, total: int | None) -> None:
@@ -25,7 +25,7 @@ class Progress:
         self._bar: Bar | None = None
         self._done = 0
 
-    def __enter__(self) -> Progress:
+    def __enter__(self) -> ProgressBar:
         return self
 
     def __exit__(

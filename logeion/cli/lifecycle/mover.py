@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 from logeion.cli.kit.common import CliError, count
 from logeion.cli.kit.hints import again
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import note, person_at_stderr
 from logeion.client.admin.operations import Operations
 from logeion.client.admin.throttling import Moves, Throttling
@@ -65,7 +65,7 @@ class Mover:
 
     async def _move(self, moves: Sequence[Move]) -> None:
         left, noted_at = deque(moves), time.monotonic()
-        with Progress(len(moves)) as progress:
+        with ProgressBar(len(moves)) as progress:
 
             async def missing() -> str:
                 nonlocal noted_at

@@ -14,7 +14,7 @@ import click
 from click.core import ParameterSource
 
 from logeion.cli.kit.common import CliError, connection_options, milliseconds, run_client
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.registry import registry_option
 from logeion.cli.kit.terminal import note, on_terminal, writing
 from logeion.cli.records.csv_options import column_names, one_character
@@ -226,7 +226,7 @@ async def _print(consumer: Consumer, follow: bool, lines: _Lines, most: int, lim
     """Returns the number of printed records."""
     total = _to_read(consumer) if not follow and not on_terminal() else 0
     done = 0
-    with Progress(min(total, most)) as progress:
+    with ProgressBar(min(total, most)) as progress:
         while some := await (_next_new if follow else _next)(consumer, limit_s, bounded=not lines.needs_header):
             for position, records in some:
                 shown = records[: most - done]

@@ -9,13 +9,13 @@ from logeion.cli.kit.common import count, print_json
 from logeion.cli.kit.terminal import note, say
 from logeion.cli.records.csv_items import CsvItems
 from logeion.cli.records.first_pass import first_pass
-from logeion.cli.records.items import Source
+from logeion.cli.records.items import ItemSource
 from logeion.cli.records.record_json import Item
 
 SHOWN = 5
 
 
-def show(topic: str, files: Sequence[IO[bytes]], items: Source, as_json: bool) -> None:
+def show(topic: str, files: Sequence[IO[bytes]], items: ItemSource, as_json: bool) -> None:
     """Publishes nothing. Raises CliError for a bad record."""
     first: list[list[str | None]] = []
     settings = items.settings if isinstance(items, CsvItems) else []

@@ -11,10 +11,10 @@ from typing import IO, NamedTuple
 import click
 
 from logeion.cli.kit.common import CliError
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import note
 from logeion.cli.records.feed import read_some, total_bytes
-from logeion.cli.records.items import BadLineError, Source
+from logeion.cli.records.items import BadLineError, ItemSource
 from logeion.cli.records.record_json import Item
 from logeion.client.producer.record_bytes import BATCH_OVERHEAD, Encoded, size_bound
 from logeion.wire.compression import CODECS
@@ -62,7 +62,7 @@ class Checked(NamedTuple):
     largest: int
 
 
-def check_sizes(files: Sequence[IO[bytes]], items: Source, limit: int, compression: str) -> None:
+def check_sizes(files: Sequence[IO[bytes]], items: ItemSource, limit: int, compression: str) -> None:
     """Raises CliError for a record that alone makes a batch of more than ``limit`` bytes."""
 
     def check(item: Item) -> None:
@@ -84,7 +84,7 @@ def may_exceed(size: int, limit: int) -> bool:
 
 def first_pass(
     files: Sequence[IO[bytes]],
-    items: Source | None,
+    items: ItemSource | None,
     on_item: Callable[[Item], None] | None = None,
     *,
     joins: bool = False,
@@ -92,7 +92,7 @@ def first_pass(
     """Reads the files, and with ``items`` their records. A pipe is copied into a temporary file. Raises CliError."""
     again, fingerprint, records, largest = [], Fingerprint(joins=joins), 0, 0
     try:
-        with Progress(total_bytes(files)) as progress:
+        with ProgressBar(total_bytes(files)) as progress:
             for file in files:
                 copy = None
                 if total_bytes([file]) is None:

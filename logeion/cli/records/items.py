@@ -46,7 +46,7 @@ class Form(NamedTuple):
         return not self.json and self.separator is None and self.encode_value is None
 
 
-class Source(Protocol):
+class ItemSource(Protocol):
     """What turns the input into records: ``Items``, or ``CsvItems``."""
 
     notes: list[str]

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from logeion.cli.records.encoding import Subject
-    from logeion.cli.records.items import Form, Source
+    from logeion.cli.records.items import Form, ItemSource
     from logeion.cli.records.outcome import Outcome
     from logeion.client.net.cluster import Cluster
     from logeion.client.registry.api import Registry
@@ -263,7 +263,7 @@ async def _subjects(
 
 def _source(
     form: Form, options: Options | None, values: Subject | None, keys: Subject | None
-) -> Callable[[Sequence[str]], Source]:
+) -> Callable[[Sequence[str]], ItemSource]:
     """A function that makes a reader for one pass over the files of these names."""
     from logeion.cli.records.items import Items
 

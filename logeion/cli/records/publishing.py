@@ -10,10 +10,10 @@ from contextlib import suppress
 from typing import IO
 
 from logeion.cli.kit.hints import again
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import flush, note, say
 from logeion.cli.records.feed import Feed, total_bytes
-from logeion.cli.records.items import BadLineError, Items, Source
+from logeion.cli.records.items import BadLineError, Items, ItemSource
 from logeion.cli.records.outcome import Outcome
 from logeion.cli.records.record_json import Item
 from logeion.client.admin.retention import DueRecords
@@ -41,12 +41,12 @@ class Publishing:
         topic: str,
         sources: Sequence[IO[bytes]],
         names: Sequence[str],
-        items: Callable[[Sequence[str]], Source],
+        items: Callable[[Sequence[str]], ItemSource],
         each: bool,
     ) -> None:
         self.outcome: Outcome = Outcome()
         self.names: Sequence[str] = names
-        self.items: Source = items(names)
+        self.items: ItemSource = items(names)
         self._items_of = items
         self.on_read: Callable[[bytes], object] | None = None  # gets each piece of the input
         self.due_records: DueRecords | None = None
@@ -75,7 +75,7 @@ class Publishing:
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, task.cancel)
         feed = Feed(self._sources)
         try:
-            with Progress(self._total) as progress:
+            with ProgressBar(self._total) as progress:
                 await self._publish(producer, feed, progress)
             await producer.flush()
         except BadLineError:
@@ -94,7 +94,7 @@ class Publishing:
         finally:
             self.outcome.give_up()
 
-    async def _publish(self, producer: Producer, feed: Feed, progress: Progress) -> None:
+    async def _publish(self, producer: Producer, feed: Feed, progress: ProgressBar) -> None:
         outcome, topic, place = self.outcome, self._topic, producer.place
         done, clock = 0, time.monotonic
         while (piece := await self._next(feed)) is not None:

@@ -35,7 +35,7 @@ from logeion.cli.kit.terminal import in_line, note, on_terminal, say, writing
 from logeion.schemas.compatibility import LEVELS
 
 if TYPE_CHECKING:
-    from logeion.client.codecs import Source
+    from logeion.client.codecs import SchemaDefinition
     from logeion.client.registry.api import Reference, Registry, Stored
 
 ASKED_AT_ONCE = 8
@@ -174,7 +174,9 @@ async def _level(registry: Registry, subject: str) -> str:
     return str(config.get("compatibilityLevel"))
 
 
-async def _body(registry: Registry, source: Source, references: tuple[str, ...], register: bool) -> dict[str, Any]:
+async def _body(
+    registry: Registry, source: SchemaDefinition, references: tuple[str, ...], register: bool
+) -> dict[str, Any]:
     from logeion.client.errors import RegistryError
     from logeion.client.registry.api import NO_SCHEMA, NO_SUBJECT
 
@@ -275,7 +277,7 @@ def check(
         sys.exit(UNHEALTHY)
 
 
-async def _warn_of_units(registry: Registry, subject: str, source: str, found: Source) -> None:
+async def _warn_of_units(registry: Registry, subject: str, source: str, found: SchemaDefinition) -> None:
     """A file shows its scales and units. A class gets them by default, so its author may not know them."""
     from logeion.cli.kit.user_code import NAMED
     from logeion.client.registry.registered import unit_change
@@ -365,7 +367,7 @@ def _say_in(line: str, colour: str | None) -> None:
 
 
 async def _sides(
-    registry: Registry, subject: str, given: list[int | tuple[str, Source]]
+    registry: Registry, subject: str, given: list[int | tuple[str, SchemaDefinition]]
 ) -> list[tuple[str, list[str]]]:
     """The name and the lines of the old and of the new schema."""
     from logeion.client.codecs import parsed

@@ -12,7 +12,7 @@ import click
 from logeion.cli.kit.common import USAGE, CliError
 from logeion.cli.kit.paths import user_path
 from logeion.cli.kit.user_code import NAMED, imported
-from logeion.client.codecs import Source, schema_codec
+from logeion.client.codecs import SchemaDefinition, schema_codec
 from logeion.client.topics import Topic
 from logeion.errors import ConfigError
 from logeion.schemas.avro.spelling import without_comments
@@ -22,12 +22,12 @@ FORMATS = {"avro": "AVRO", "json-schema": "JSON", "protobuf": "PROTOBUF"}
 _ONLY_AVRO = ("record", "enum", "fixed", "map", "int", "long", "float", "double", "bytes")
 
 
-def source_of(argument: str, codec: str | None, subject: str) -> Source:
+def source_of(argument: str, codec: str | None, subject: str) -> SchemaDefinition:
     """The schema in a file or in stdin ("-"), or that of ``MODULE:CLASS``. Raises CliError."""
     if (named := NAMED.fullmatch(argument)) and not os.path.exists(argument):
         return _of_class(argument, imported(*named.groups()), codec, subject)
     text = _text_of(argument)
-    return Source(FORMATS[codec] if codec else _format_of(argument, text), text)
+    return SchemaDefinition(FORMATS[codec] if codec else _format_of(argument, text), text)
 
 
 def _text_of(argument: str) -> str:
@@ -66,7 +66,7 @@ def _format_of(name: str, text: str) -> str:
     raise CliError(f"{name} may be Avro or JSON Schema", "add --type avro or --type json-schema", USAGE)
 
 
-def _of_class(argument: str, found: Any, codec: str | None, subject: str) -> Source:
+def _of_class(argument: str, found: Any, codec: str | None, subject: str) -> SchemaDefinition:
     if isinstance(found, Topic):
         part = "key" if subject.endswith("-key") else "value"
         if part not in found.schemas:

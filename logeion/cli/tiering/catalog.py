@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 
 from logeion.client.consumer.scan import for_each
 from logeion.tiering import names
-from logeion.tiering.manifest import Manifest, Source
+from logeion.tiering.manifest import Manifest, TieredPartition
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.remote_log import RemoteLog
 from logeion.tiering.stores import PAGE_MAX, Listed, MissingObjectError, ObjectStore, walk
@@ -28,7 +28,7 @@ class StoredTopic:
     manifests: dict[int, Manifest] = field(default_factory=dict)
 
     @property
-    def source(self) -> Source:
+    def source(self) -> TieredPartition:
         """The newest description of the topic."""
         return max(self.manifests.values(), key=lambda found: (found.source.partitions, found.written_ms)).source
 

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from logeion.cli.kit.common import NOT_FOUND, CliError
 from logeion.cli.kit.terminal import note
 from logeion.tiering import names, objects
-from logeion.tiering.manifest import Manifest, Source
+from logeion.tiering.manifest import Manifest, TieredPartition
 from logeion.tiering.objects import DamagedObjectError
 from logeion.tiering.rebuild import GapError, rebuild
 from logeion.tiering.remote_log import RemoteLog
@@ -23,7 +23,7 @@ async def rebuild_topic(
 ) -> list[Manifest]:
     """The new manifests. A readable one is never replaced, and nothing is written unless all can be built."""
     sources = [_source(name, prefix) for prefix in sorted(await partition_prefixes(store, name))]
-    lost: list[tuple[Source, str | None]] = []
+    lost: list[tuple[TieredPartition, str | None]] = []
     for source in sources:
         if chosen in (None, source.tier_id) and partition in (None, source.partition):
             try:
@@ -50,15 +50,15 @@ async def rebuild_topic(
     return manifests
 
 
-def _source(name: str, prefix: str) -> Source:
+def _source(name: str, prefix: str) -> TieredPartition:
     cluster_id, topic, tier_id, partition, _ = prefix.split("/")
     topic_id = topic.rpartition("=")[2]
-    return Source(
+    return TieredPartition(
         cluster_id=cluster_id, topic=name, topic_id=topic_id, tier_id=tier_id, partition=int(partition), partitions=0
     )
 
 
-async def _built(store: ObjectStore, source: Source, start: int) -> Manifest:
+async def _built(store: ObjectStore, source: TieredPartition, start: int) -> Manifest:
     try:
         manifest, warnings = await rebuild(RemoteLog(store, source.prefix), source, int(time.time() * 1000), start)
     except GapError as error:

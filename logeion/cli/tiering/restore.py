@@ -14,7 +14,7 @@ from logeion.cli.backups.shared import THROTTLE
 from logeion.cli.backups.source import END, SourceCluster
 from logeion.cli.kit.common import CliError
 from logeion.cli.kit.hints import again
-from logeion.cli.kit.progress import Progress
+from logeion.cli.kit.progress import ProgressBar
 from logeion.cli.kit.terminal import note
 from logeion.client.admin.admin import Admin
 from logeion.client.admin.copies import can_copy, until_marked, until_unmarked
@@ -133,7 +133,7 @@ class Restore:
         self._ends = await until_marked(cluster, RESTORE, [name])
         target, settings = SourceCluster(cluster, [await cluster.topic(name)]), await self._present()
         partitions = [TopicPartition(name, index) for index in sorted(manifests)]
-        with Progress(self._stored.size) as progress:
+        with ProgressBar(self._stored.size) as progress:
 
             async def fill(tp: TopicPartition) -> None:
                 backlog = Backlog(target, tp, int(settings["segment.bytes"]))

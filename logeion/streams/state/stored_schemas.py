@@ -1,6 +1,6 @@
 """The schemas that have written a task's rows. They are rows beside its checkpoint, in the same commits. Pure.
 
-schema/DIGEST  a Schema, or the Source of an Avro writer, as JSON
+schema/DIGEST  a Schema, or the SchemaDefinition of an Avro writer, as JSON
 writers/NAME   the Writers of a table, timer or window
 
 A ``table_of`` keeps its input's payloads. An Avro row begins with MARK and the digest of its writer's schema, unless
@@ -17,7 +17,7 @@ from typing import Any, Literal, TypeVar
 
 import msgspec
 
-from logeion.client.codecs import SchemaCodec, Source
+from logeion.client.codecs import SchemaCodec, SchemaDefinition
 from logeion.client.topics import Record
 from logeion.wire.records import Record as RawRecord
 
@@ -31,7 +31,7 @@ MARK, DIGEST_BYTES = b"\xff" * 10, 8
 # Where the file of the ``everywhere`` tables keeps its schemas. No topic can have this name.
 LOCAL = "(schemas)"
 # Gives the payload of a value that the codec has just decoded, and its writer's schema.
-Unframe = Callable[[SchemaCodec, Record[Any, Any], RawRecord], tuple[bytes, Source]]
+Unframe = Callable[[SchemaCodec, Record[Any, Any], RawRecord], tuple[bytes, SchemaDefinition]]
 
 
 class Schema(msgspec.Struct, frozen=True):
@@ -39,7 +39,7 @@ class Schema(msgspec.Struct, frozen=True):
 
     key: Outline
     value: Outline
-    avro_key: Source | None
+    avro_key: SchemaDefinition | None
     format: Literal[1] = 1
 
 
@@ -57,7 +57,7 @@ def digest_of(described: object) -> str:
 
 
 @functools.lru_cache(256)
-def _digest_of_source(source: Source) -> str:
+def _digest_of_source(source: SchemaDefinition) -> str:
     """A registry may give a schema's properties in another order."""
     try:
         return digest_of([json.dumps(json.loads(source.text), sort_keys=True), source.imports])
@@ -93,12 +93,12 @@ class Schemas:
         self._put(f"schema/{digest}", schema)
         self._put(f"writers/{name}", Writers((*earlier, digest), writers.unmarked))
 
-    def note_first_avro(self, name: str, source: Source) -> None:
+    def note_first_avro(self, name: str, source: SchemaDefinition) -> None:
         """Makes this the schema of unmarked rows, unless they have one."""
         if not (writers := self.writers(name)).unmarked:
             self._put(f"writers/{name}", Writers(writers.schemas, self._kept(source)))
 
-    def avro_row(self, name: str, payload: bytes, writer: Source) -> bytes:
+    def avro_row(self, name: str, payload: bytes, writer: SchemaDefinition) -> bytes:
         """The row for a payload."""
         if _digest_of_source(writer) == self.writers(name).unmarked and not payload.startswith(MARK):
             return payload
@@ -112,7 +112,7 @@ class Schemas:
         elif not (digest := self.writers(name).unmarked):
             return codec.decode(row)
         if (decode := self._decoders.get((codec, digest))) is None:
-            decode = self._decoders[codec, digest] = codec.decoder(self.schema(digest, Source))
+            decode = self._decoders[codec, digest] = codec.decoder(self.schema(digest, SchemaDefinition))
         return decode(row)
 
     def save(self) -> None:
@@ -121,8 +121,8 @@ class Schemas:
             self.store.write({self._topic: self.changed}, {})
             self.changed = {}
 
-    def _kept(self, source: Source) -> str:
-        if self._get(key := f"schema/{_digest_of_source(source)}", Source) is None:
+    def _kept(self, source: SchemaDefinition) -> str:
+        if self._get(key := f"schema/{_digest_of_source(source)}", SchemaDefinition) is None:
             self._put(key, source)
         return _digest_of_source(source)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from ..routes import Progress
+from ..routes import ExchangeProgress
 from ..state.stream_time import Times
 
 CHECKPOINT_KEY = b"checkpoint"
@@ -23,7 +23,7 @@ class Checkpoint(msgspec.Struct):
     times: Times = msgspec.field(default_factory=Times)
     written: dict[str, int] = {}
     shapes: dict[str, str] = {}
-    repartitioned: dict[str, Progress] = {}
+    repartitioned: dict[str, ExchangeProgress] = {}
     routes: list[str] = []  # the names of the repartitioned inputs
     horizons: dict[str, int] = {}  # by changelog of a history, the oldest time that it can tell
     sampled_from: dict[str, int] = {}  # by input, the offset from which the check of keys counts its records

@@ -20,8 +20,8 @@ from logeion.wire.records import Record as RawRecord
 
 from ..draft import RECORD_BYTES_MAX, Draft
 from ..errors import StreamsError
-from ..processor import Processor, Source
-from ..routes import DIRECT, Batch, Entry, Progress, Reached, Repartitioned
+from ..processor import Processor, ProcessorInput
+from ..routes import DIRECT, Batch, Entry, ExchangeProgress, Reached, Repartitioned
 from ..state.rows import OVERHEAD_BYTES
 from ..state.stream_time import AHEAD_MS, DOUBT_MS, Mark, StreamTime, Times
 from .changelogs import start_anew
@@ -61,7 +61,7 @@ class Receiver(Input):
     """The records from one sender. ``where`` is the partition from which they come, and ``source`` the head's route."""
 
     records: deque[Any]  # of Moved
-    source: Source
+    source: ProcessorInput
     head: Any
     reached: Reached
     lags: bool
@@ -70,7 +70,7 @@ class Receiver(Input):
     turn_ms: int
     arrived_ms: int
 
-    def __init__(self, origin: Input, sender: int, topic_id: str, progress: Progress) -> None:
+    def __init__(self, origin: Input, sender: int, topic_id: str, progress: ExchangeProgress) -> None:
         super().__init__(origin.source, TopicPartition(origin.where.topic, sender), self._read_moved, 0)
         self.lags, self.fresh = False, True  # the Exchange decides both
         self.calls //= 1 + sender  # many senders must not multiply the sampled calls
@@ -154,7 +154,7 @@ class Sender:
         name, self._task = origin.where
         self._topic_id = checkpoint.topic_ids.get(name, "")
         self.origin: Input = origin
-        self.progress: Progress = checkpoint.repartitioned.setdefault(name, Progress())
+        self.progress: ExchangeProgress = checkpoint.repartitioned.setdefault(name, ExchangeProgress())
         self.receivers: list[Receiver] = [Receiver(origin, n, self._topic_id, self.progress) for n in range(tasks)]
         self._topic = topic
         self._draft = draft

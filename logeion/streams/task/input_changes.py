@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from ..errors import StreamsError
 from ..history import HistoryOf, Versions
-from ..processor import Processor, Source
-from ..routes import DIRECT, Progress
+from ..processor import Processor, ProcessorInput
+from ..routes import DIRECT, ExchangeProgress
 from ..tables import TableOf
 from .checkpoint import Checkpoint
 
@@ -23,7 +23,7 @@ def follow_inputs(processor: Processor, checkpoint: Checkpoint, anew: str) -> No
             )
     for name, source in processor.sources.items():
         if checkpoint.offsets.get(name):
-            routes = checkpoint.repartitioned.get(name, Progress()).routes
+            routes = checkpoint.repartitioned.get(name, ExchangeProgress()).routes
             if not source.is_table:
                 _check_moved_keys(processor, checkpoint, source, routes, anew)
             elif (source.handlers and routes and DIRECT not in routes) or any(
@@ -40,7 +40,7 @@ def follow_inputs(processor: Processor, checkpoint: Checkpoint, anew: str) -> No
     checkpoint.horizons = {name: checkpoint.horizons.get(name, 0) for name in histories}
 
 
-def _is_new(source: Source, checkpoint: Checkpoint) -> bool:
+def _is_new(source: ProcessorInput, checkpoint: Checkpoint) -> bool:
     table = source.states[0]
     if isinstance(table, HistoryOf):
         return table.versions.topic.name not in checkpoint.horizons
@@ -48,7 +48,7 @@ def _is_new(source: Source, checkpoint: Checkpoint) -> bool:
 
 
 def _check_moved_keys(
-    processor: Processor, checkpoint: Checkpoint, source: Source, routes: set[str], anew: str
+    processor: Processor, checkpoint: Checkpoint, source: ProcessorInput, routes: set[str], anew: str
 ) -> None:
     """State that the input's own handlers have written stays in their tasks, while its keys go to others."""
     new = [route for name, route in source.routes.items() if name not in checkpoint.routes]

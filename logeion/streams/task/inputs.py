@@ -14,7 +14,7 @@ from logeion.client.producer.record_bytes import checked_timestamp
 from logeion.client.registry.readers import Read, SchemaNeededError
 from logeion.wire.records import Record as RawRecord
 
-from ..processor import Source
+from ..processor import ProcessorInput
 from ..state.rows import NEVER
 from ..state.stream_time import AHEAD_MS, MARK_HEADER, Mark, StreamTime
 from .keys import FIRST_CALLS
@@ -38,8 +38,8 @@ class Fetched(NamedTuple):
 class Input:
     """One partition of an input. ``head`` is its decoded next record, or a Mark, or what the decoding has raised."""
 
-    def __init__(self, source: Source, where: TopicPartition, read: Read, offset: int) -> None:
-        self.source: Source = source
+    def __init__(self, source: ProcessorInput, where: TopicPartition, read: Read, offset: int) -> None:
+        self.source: ProcessorInput = source
         self.where: TopicPartition = where
         self.records: deque[RawRecord] = deque()
         self.head: Any = None

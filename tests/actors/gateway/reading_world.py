@@ -11,7 +11,7 @@ from typing import Any
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.records.fetch import fetch
 from logeion.actors.gateway.records.produce import produce
-from logeion.actors.gateway.records.sources import Source
+from logeion.actors.gateway.records.sources import FetchSource
 from logeion.actors.gateway.state import GatewayState
 from logeion.actors.lanes import lane_table as processes
 from logeion.actors.lanes.lane import socket_path
@@ -94,7 +94,7 @@ class Gateway:
     def apply(self, *records: MetadataRecord) -> None:
         self.state.apply(self.state.cluster.applied, self.state.cluster.applied + len(records), list(records), False)
 
-    def source(self, index: int = 0) -> Source:
+    def source(self, index: int = 0) -> FetchSource:
         return self.state.partitions.link(self.state.cluster.image.topics[TOPIC], index).source
 
     async def watch(self, *indexes: int) -> None:

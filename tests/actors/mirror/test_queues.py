@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from logeion.actors.messages import ARCHIVING
 from logeion.actors.mirror import queues
-from logeion.actors.mirror.queues import Progress
+from logeion.actors.mirror.queues import QueuePosition
 from logeion.client.positions import TopicPartition
 from logeion.wire.apis import ShareProgress, ShareStoredRange
 
@@ -31,20 +31,20 @@ def test_progress_is_compared_and_cut_like_the_set_of_its_finished_jobs(ours, th
 @pytest.mark.parametrize(
     ("theirs", "ours", "given_here", "unready"),
     [
-        (Progress(ShareProgress(4), lag=6), {0, 1, 2, 3}, None, ""),
-        (Progress(ShareProgress(4), lag=2), {0, 1, 2, 3}, None, "would repeat 4 finished jobs of jobs-0"),
-        (Progress(ShareProgress(2, 1, [ShareStoredRange(1, 1, ARCHIVING)])), {0}, None, "dead letters"),
-        (Progress(progress({0})), {0, 1}, {0}, ""),
-        (Progress(progress({0})), {0, 1}, None, "is past jobs of jobs-0"),
-        (Progress(progress({0, 2})), {0, 1}, {0}, "is past jobs of jobs-0"),
-        (Progress(progress({0, 1})), {0}, {0}, "stop its workers here"),
-        (Progress(progress({0})), {0, 1}, {0, 1}, "stop its workers here"),
+        (QueuePosition(ShareProgress(4), lag=6), {0, 1, 2, 3}, None, ""),
+        (QueuePosition(ShareProgress(4), lag=2), {0, 1, 2, 3}, None, "would repeat 4 finished jobs of jobs-0"),
+        (QueuePosition(ShareProgress(2, 1, [ShareStoredRange(1, 1, ARCHIVING)])), {0}, None, "dead letters"),
+        (QueuePosition(progress({0})), {0, 1}, {0}, ""),
+        (QueuePosition(progress({0})), {0, 1}, None, "is past jobs of jobs-0"),
+        (QueuePosition(progress({0, 2})), {0, 1}, {0}, "is past jobs of jobs-0"),
+        (QueuePosition(progress({0, 1})), {0}, {0}, "stop its workers here"),
+        (QueuePosition(progress({0})), {0, 1}, {0, 1}, "stop its workers here"),
     ],
 )
 async def test_a_queue_with_workers_here_is_unready_if_it_would_skip_or_repeat(
     monkeypatch, theirs, ours, given_here, unready
 ):
-    monkeypatch.setattr(queues, "progress_of", AsyncMock(return_value={JOBS: Progress(progress(ours))}))
+    monkeypatch.setattr(queues, "progress_of", AsyncMock(return_value={JOBS: QueuePosition(progress(ours))}))
     monkeypatch.setattr(queues, "Admin", lambda _: Mock(queue_configs=AsyncMock(return_value=[])))
     known = {} if given_here is None else {JOBS: progress(given_here)}
     queue = queues.Follower("mail", Mock(), Mock(), Mock(), known, AsyncMock())

@@ -47,7 +47,7 @@ class World:
         self.now = 1_000_000
         self.epoch = 0
         self.ledger = Ledger(0)
-        self.machine = QueueMachine(m.Progress(0), QueueSettings(**settings), self.now)
+        self.machine = QueueMachine(m.QueueProgress(0), QueueSettings(**settings), self.now)
         self.log = self.ledger.open("lane", hello(), m.OpenProgress(group="g")).records
         self.store(whole=True)
         self.append(*sizes)

@@ -34,7 +34,7 @@ class Partition:
         self.system = System(loop)
         self.loaded = asyncio.Event()
         self.batches = Batches(self.system, str(directory), directory, ("id", 0), self.state(), self.loaded.set)
-        self.machine = QueueMachine(m.Progress(0), QueueSettings(), 0)
+        self.machine = QueueMachine(m.QueueProgress(0), QueueSettings(), 0)
         self.spans: list[m.FileSpan] = []
 
     def state(self) -> m.Advanced:

@@ -21,16 +21,16 @@ def begun(end: int = 5) -> tuple[Ledger, int, list]:
     """A ledger that the lane "old" writes to in leader epoch 3, its state epoch, and its records."""
     ledger = Ledger(0)
     opened = ledger.open("old", hello(3), OPEN)
-    stored = ledger.store("old", 1, m.StoreProgress(progress=m.Progress(end), whole=True))
+    stored = ledger.store("old", 1, m.StoreProgress(progress=m.QueueProgress(end), whole=True))
     return ledger, opened.answer.state_epoch, opened.records + stored.records
 
 
 def test_a_newer_queue_fences_the_older_one_also_at_the_next_store() -> None:
     ledger, state_epoch, log = begun()
     step = ledger.open("new", hello(4), OPEN)
-    assert (step.answer.progress, step.dismissed) == (m.Progress(5), ["old"])
+    assert (step.answer.progress, step.dismissed) == (m.QueueProgress(5), ["old"])
     with pytest.raises(errors.FencedLeaderEpochError):
-        ledger.store("old", 1, m.StoreProgress(progress=m.Progress(9)))
+        ledger.store("old", 1, m.StoreProgress(progress=m.QueueProgress(9)))
     with pytest.raises(errors.FencedLeaderEpochError):
         replayed(log + step.records).open("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
 
@@ -47,7 +47,7 @@ def test_each_queue_on_another_node_waits_for_the_lease_until_one_has_written() 
     assert not ledger.open("same", hello(4), OPEN).answer.moved
     assert ledger.open("first", hello(5, node=2), OPEN).answer.moved
     assert ledger.open("second", hello(5, node=2, incarnation=2), OPEN).answer.moved
-    ledger.store("second", 2, m.StoreProgress(progress=m.Progress(5), whole=True))
+    ledger.store("second", 2, m.StoreProgress(progress=m.QueueProgress(5), whole=True))
     assert not ledger.open("third", hello(5, node=2, incarnation=3), OPEN).answer.moved
 
 
@@ -57,11 +57,11 @@ def test_a_queue_cannot_write_over_a_reset_or_a_deletion(deleted: bool) -> None:
     if deleted:
         step = ledger.delete(m.DeleteQueues(group="g"))
     else:
-        step = ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(2))]))
+        step = ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.QueueProgress(2))]))
     assert step.leased and step.dismissed == ["old"]
     ledger = replayed(log + step.records)
     opened = ledger.open("new", hello(3, incarnation=2), OPEN).answer
-    assert (opened.progress, opened.written_in) == (None if deleted else m.Progress(2), -1)
+    assert (opened.progress, opened.written_in) == (None if deleted else m.QueueProgress(2), -1)
     with pytest.raises(errors.FencedStateEpochError):
         ledger.open("old", hello(3), m.OpenProgress(group="g", state_epoch=state_epoch))
 
@@ -69,18 +69,18 @@ def test_a_queue_cannot_write_over_a_reset_or_a_deletion(deleted: bool) -> None:
 @pytest.mark.parametrize(
     "progress",
     [
-        m.Progress(-1),
-        m.Progress(2**62, [m.StoredRange(0, 2**61, m.ARCHIVING)]),
-        m.Progress(3, [m.StoredRange(0, 3, m.AVAILABLE)]),
-        m.Progress(9, [m.StoredRange(0, 3, m.AVAILABLE), m.StoredRange(3, 4, m.AVAILABLE)]),
-        m.Progress(9, [m.StoredRange(0, 3, 1)]),
-        m.Progress(9, [m.StoredRange(0, 3, m.AVAILABLE, -1)]),
+        m.QueueProgress(-1),
+        m.QueueProgress(2**62, [m.StoredRange(0, 2**61, m.ARCHIVING)]),
+        m.QueueProgress(3, [m.StoredRange(0, 3, m.AVAILABLE)]),
+        m.QueueProgress(9, [m.StoredRange(0, 3, m.AVAILABLE), m.StoredRange(3, 4, m.AVAILABLE)]),
+        m.QueueProgress(9, [m.StoredRange(0, 3, 1)]),
+        m.QueueProgress(9, [m.StoredRange(0, 3, m.AVAILABLE, -1)]),
     ],
 )
-def test_a_reset_with_a_faulty_progress_changes_nothing(progress: m.Progress) -> None:
+def test_a_reset_with_a_faulty_progress_changes_nothing(progress: m.QueueProgress) -> None:
     ledger = Ledger(0)
     with pytest.raises(errors.InvalidRequestError):
-        ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(1)), (TOPIC, 1, progress)]))
+        ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.QueueProgress(1)), (TOPIC, 1, progress)]))
     assert not ledger.accounts
 
 
@@ -88,7 +88,7 @@ def test_a_deletion_takes_only_its_group_and_its_topics() -> None:
     ledger, log = Ledger(0), []
     for group in "gh":
         log += ledger.reset(
-            m.ResetQueues(group=group, partitions=[(topic, 0, m.Progress(1)) for topic in "xy"])
+            m.ResetQueues(group=group, partitions=[(topic, 0, m.QueueProgress(1)) for topic in "xy"])
         ).records
     step = ledger.delete(m.DeleteQueues(group="g", topic_ids=["x"]))
     assert not step.leased, "no Queue has had a lease"
@@ -110,7 +110,7 @@ def test_the_number_of_keys_is_limited(monkeypatch: pytest.MonkeyPatch) -> None:
     ledger, *_ = begun()
     with pytest.raises(errors.GroupMaxSizeReachedError, match="delete queues"):
         ledger.open("other", hello(), m.OpenProgress(group="h"))
-    ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.Progress(1))]))
+    ledger.reset(m.ResetQueues(group="g", partitions=[(TOPIC, 0, m.QueueProgress(1))]))
 
 
 def test_the_log_may_be_cut_anywhere_below_a_new_snapshot() -> None:
@@ -165,18 +165,18 @@ def test_jobs_that_were_deleted_undone_count_once_before_and_after_a_queue_has_s
 
 def test_progress_beyond_the_end_of_a_truncated_log_is_dropped() -> None:
     ranges = [m.StoredRange(0, 1, m.AVAILABLE), m.StoredRange(3, 6, m.AVAILABLE, 2), m.StoredRange(8, 8, m.ARCHIVING)]
-    assert cut(m.Progress(9, ranges), 5) == m.Progress(5, [ranges[0], m.StoredRange(3, 4, m.AVAILABLE, 2)])
+    assert cut(m.QueueProgress(9, ranges), 5) == m.QueueProgress(5, [ranges[0], m.StoredRange(3, 4, m.AVAILABLE, 2)])
 
 
 def test_the_records_keep_their_bytes() -> None:
     """Later releases must read these bytes. docs/design/queues.md explains them."""
-    progress = m.Progress(9, [m.StoredRange(3, 4, m.ARCHIVING, 2, 0, True)], 1)
+    progress = m.QueueProgress(9, [m.StoredRange(3, 4, m.ARCHIVING, 2, 0, True)], 1)
     snapshot = records.encode(QueueKey("g", "t", 5), records.Snapshot(7, 6, 6, 1, progress))
     assert snapshot.key == bytes.fromhex("93 a167 a174 05")
     assert snapshot.value == bytes.fromhex("96 00 07 06 06 01 94 09 91 96 03 04 03 02 00 c3 01 00")
     without_deleted = bytes.fromhex("96 00 07 06 06 01 93 09 91 96 03 04 03 02 00 c3 01")
     assert records.decode(snapshot.key, without_deleted) == records.decode(snapshot.key, snapshot.value)
-    assert records.encode(KEY, records.Update(m.Progress(9))).value == bytes.fromhex("92 01 94 09 90 00 00")
-    assert records.decode(snapshot.key, bytes.fromhex("92 01 93 09 90 00"))[1] == records.Update(m.Progress(9))
+    assert records.encode(KEY, records.Update(m.QueueProgress(9))).value == bytes.fromhex("92 01 94 09 90 00 00")
+    assert records.decode(snapshot.key, bytes.fromhex("92 01 93 09 90 00"))[1] == records.Update(m.QueueProgress(9))
     with pytest.raises(errors.StorageError, match="cannot read"):
         records.decode(snapshot.key, bytes.fromhex("91 02"))

@@ -20,7 +20,7 @@ from logeion.actors.registry.jobs import Decode
 from logeion.actors.registry.records import SCHEMA, Content, Key
 from logeion.actors.registry.store import Store
 from logeion.actors.registry.validation import FindNames
-from logeion.client.codecs import Source, schema_codec
+from logeion.client.codecs import SchemaDefinition, schema_codec
 from logeion.schemas import parse
 from logeion.schemas.framing import prefix, unframe
 from logeion.testing import Registry
@@ -75,7 +75,7 @@ def imported(rest: Rest, subject: str, text: str) -> Any:
 
 def read_as_off(schema: Any, framed: bytes) -> Any:
     codec = schema_codec(type(schema._new(schema.indexes_of("Lamp.Off"))), "protobuf")
-    return codec.decoder(Source("PROTOBUF", schema.serialized()))(framed)
+    return codec.decoder(SchemaDefinition("PROTOBUF", schema.serialized()))(framed)
 
 
 def test_all_clients_agree_on_the_positions_behind_a_map(rest: Rest, subject: str) -> None:
@@ -118,7 +118,7 @@ def test_in_the_text_of_another_registry_the_declarations_count(rest: Rest, subj
     ours = served(rest, old := imported(rest, subject, FILE))
     assert [ours.record_name((0, at)) for at in range(3)] == ["Lamp.On", "Lamp.Off", "Lamp.Off"]
     codec = schema_codec(type(ours._new((0, 0))), "protobuf")
-    source = Source("PROTOBUF", ours.serialized())
+    source = SchemaDefinition("PROTOBUF", ours.serialized())
     assert ours.indexes_of("Lamp.On") == codec.rewriter(source).indexes == (0, 0)
     assert codec.decoder(source)(b"\4\0\2\x08\7").watts == 7  # as Python has written it
     assert rest.ok("POST", f"/subjects/{subject}", protobuf(codec.source.text)) == old

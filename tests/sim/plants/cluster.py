@@ -23,7 +23,7 @@ from logeion.actors.gateway.admin.metadata_cache import MetadataCache
 from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.records.fetch_sessions import FetchSession
 from logeion.actors.gateway.records.links import Link
-from logeion.actors.gateway.records.sources import Source
+from logeion.actors.gateway.records.sources import FetchSource
 from logeion.actors.gateway.records.tails import Tail
 from logeion.actors.lanes.lane import LaneClosed
 from logeion.actors.lanes.metadata_lane import MetadataLane
@@ -33,7 +33,7 @@ from logeion.actors.node.machine.starts import Starts
 from logeion.actors.partition.effects import Answer, Effect, Mail, Written
 from logeion.actors.partition.isr import Isr
 from logeion.actors.partition.machine import ACKS_ALL, ACKS_LEADER, Machine
-from logeion.actors.partition.progress import Progress
+from logeion.actors.partition.progress import FollowerTracker
 from logeion.actors.partition.publisher import Publisher
 from logeion.actors.replica.actor import ReplicaShell
 from logeion.actors.replica.machine import Commit, Fetch, ReplicaMachine
@@ -118,14 +118,14 @@ def stale_incarnation(patch: pytest.MonkeyPatch) -> None:
 
 def expand_early(patch: pytest.MonkeyPatch) -> None:
     """Whoever has reached the watermark and keeps up joins the ISR, though a new leader's watermark is an old one."""
-    honest = Progress.review_isr
+    honest = FollowerTracker.review_isr
 
-    def review(self: Progress, effects: list[Effect], now: float) -> None:
+    def review(self: FollowerTracker, effects: list[Effect], now: float) -> None:
         start, self._offsets.epoch_start = self._offsets.epoch_start, 0
         honest(self, effects, now)
         self._offsets.epoch_start = start
 
-    patch.setattr(Progress, "review_isr", review)
+    patch.setattr(FollowerTracker, "review_isr", review)
 
 
 def shrink_alone(patch: pytest.MonkeyPatch) -> None:
@@ -220,7 +220,7 @@ def suffix_kept(patch: pytest.MonkeyPatch) -> None:
 
 def suffix_unseen(patch: pytest.MonkeyPatch) -> None:
     """A leader takes a follower's log for its own as long as it is not longer, whatever its epochs are."""
-    patch.setattr(Progress, "_epoch_end", lambda self, asked: (asked, self._offsets.end))
+    patch.setattr(FollowerTracker, "_epoch_end", lambda self, asked: (asked, self._offsets.end))
 
 
 def watermark_forgotten(patch: pytest.MonkeyPatch) -> None:
@@ -527,7 +527,7 @@ def never_confirmed(patch: pytest.MonkeyPatch) -> None:
 
 def not_looked(patch: pytest.MonkeyPatch) -> None:
     """A gateway takes what it has heard of a log for all that there is."""
-    patch.setattr(Source, "look", lambda self: self.state is not None)
+    patch.setattr(FetchSource, "look", lambda self: self.state is not None)
 
 
 def tail_to_its_end(patch: pytest.MonkeyPatch) -> None:
@@ -569,16 +569,16 @@ def deferred_for_two(patch: pytest.MonkeyPatch) -> None:
 
 def never_woken(patch: pytest.MonkeyPatch) -> None:
     """A partition that sleeps in a fetch session is not woken by its source."""
-    honest = Source.wake_all
+    honest = FetchSource.wake_all
 
-    def wake_all(self: Source) -> None:
+    def wake_all(self: FetchSource) -> None:
         sessions = {
             waiter: self.waiters.pop(waiter) for waiter in list(self.waiters) if isinstance(waiter, FetchSession)
         }
         honest(self)
         self.waiters.update(sessions)
 
-    patch.setattr(Source, "wake_all", wake_all)
+    patch.setattr(FetchSource, "wake_all", wake_all)
 
 
 def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:

@@ -128,7 +128,7 @@ def locked_counts_as_finished(patch: pytest.MonkeyPatch) -> None:
     """The records between two stored ranges are not delivered again, as once in Kafka (kafka#18696)."""
     honest = Account.update
 
-    def update(self: Account, changes: m.Progress) -> None:
+    def update(self: Account, changes: m.QueueProgress) -> None:
         self.end = changes.end
         honest(self, changes)
 
