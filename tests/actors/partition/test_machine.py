@@ -95,8 +95,8 @@ def test_an_append_of_another_epoch_is_refused_and_names_the_current_one(epoch: 
     assert (answer.message.code, answer.message.leader_epoch) == (Code.NOT_LEADER_OR_FOLLOWER, 7)
 
 
-def test_acks_of_2_is_no_such_thing() -> None:
-    assert answers(leader().take([mail("a", acks=2)])) == {"a": -21}
+def test_acks_of_2_is_refused_as_invalid() -> None:
+    assert answers(leader().take([mail("a", acks=2)])) == {"a": -Code.INVALID_REQUIRED_ACKS}
 
 
 def test_a_refused_batch_leaves_its_neighbours_alone() -> None:
@@ -104,7 +104,11 @@ def test_a_refused_batch_leaves_its_neighbours_alone() -> None:
     batches = [mail("a"), mail("gap"), mail("b")]
     machine.take(batches)
     results = [Written(0, 9), errors.OutOfOrderSequenceNumberError("sequence 7 after 3"), Written(10, 19)]
-    assert answers(machine.written(batches, results, 20, 0.0)) == {"a": 0, "gap": -45, "b": 10}
+    assert answers(machine.written(batches, results, 20, 0.0)) == {
+        "a": 0,
+        "gap": -Code.OUT_OF_ORDER_SEQUENCE_NUMBER,
+        "b": 10,
+    }
 
 
 def test_a_duplicate_of_an_uncommitted_batch_waits_for_the_watermark_like_its_first_copy() -> None:
