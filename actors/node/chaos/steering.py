@@ -131,7 +131,7 @@ class NodeSteering(Component):
             return fault
         affected = {report.node for report in found}
         if away := [node for node in affected if self.injector.outage(node) is not None]:
-            raise HttpError(503, f"node {away[0]} is out on purpose already", "`logeion chaos heal` brings it back")
+            raise HttpError(503, f"a chaos fault already affects node {away[0]}", "`logeion chaos heal` ends it")
         await self._spread(fault, affected)
         return fault
 
