@@ -14,6 +14,7 @@ from logeion.wire.mirrors import Command, MirrorDefinition, MirrorDescription, P
 
 from .. import clock
 from ..net.retries import advise
+from ..permissions import name_permission
 from .base import AdminBase
 from .copies import until_unmarked
 
@@ -101,6 +102,9 @@ class Mirrors(AdminBase):
                     raise errors.for_code(answer.error_code)(answer.error_message or "")
             except errors.UnsupportedVersionError as error:
                 raise errors.UnsupportedVersionError(NO_MIRRORS) from error
+            except errors.ClusterAuthorizationFailedError as error:
+                only_reads = isinstance(command, mirrors.Describe | mirrors.ListAll)
+                raise name_permission(error, "DESCRIBE" if only_reads else "ALTER") from None
             except errors.LogeionError as error:
                 gone = isinstance(error, errors.ResourceNotFoundError)
                 if gone and maybe_done and isinstance(command, mirrors.Delete):

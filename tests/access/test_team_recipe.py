@@ -165,6 +165,8 @@ def test_the_team_runs_and_controls_a_program(node, shop, command, tmp_path):
         ("queue delete mails -y", "delete --group mails"),
         ("acl ls", "describe --cluster"),
         ("acl allow eve read --topic own", "alter --cluster"),
+        ("mirror ls", "describe --cluster"),
+        ("mirror pause east", "alter --cluster"),
         ("quota ls", "describe-configs --cluster"),
         ("cluster health", "describe --cluster"),
         ("cluster elect", "alter --cluster"),
