@@ -52,6 +52,7 @@ from .visibility import (
     CHECKED,
     CONFIRMED,
     IDLE,
+    LEASED,
     LIVE,
     POSSIBLE,
     SEND_RECORDS,
@@ -172,7 +173,7 @@ class FetchCall(WaitingFetch):
         if cluster.confirmation.is_fresh(self.began):
             leadership = CONFIRMED
         else:
-            leadership = Leadership.LAPSED if cluster.confirmation.since(self.began) else UNCONFIRMED
+            leadership = LEASED if cluster.confirmation.since(self.began) else UNCONFIRMED
         # A partition that a session leaves out keeps the end that the client knows. That needs a confirmation too.
         self.visit.renew(-1 if leadership is UNCONFIRMED else cluster.image.version)
         self._woken = False

@@ -35,7 +35,7 @@ class Leadership(Enum):
     """Whether the metadata quorum has confirmed that this node leads (``confirmation``)."""
 
     UNCONFIRMED = "no confirmation has held since the request came"
-    LAPSED = "a confirmation has held since the request came, but was asked for earlier"
+    LEASED = "a confirmation has held since the request came, but was asked for earlier"
     CONFIRMED = "a confirmation was asked for after the request came"
 
 
@@ -66,6 +66,7 @@ CHECKED: Final = Freshness.CHECKED
 LIVE: Final = Freshness.LIVE
 POSSIBLE: Final = Question.POSSIBLE
 CONFIRMED: Final = Leadership.CONFIRMED
+LEASED: Final = Leadership.LEASED
 UNCONFIRMED: Final = Leadership.UNCONFIRMED
 SEND_RECORDS: Final = Action.SEND_RECORDS
 IDLE: Final = Action.IDLE
