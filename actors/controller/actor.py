@@ -460,6 +460,7 @@ class ControllerShell(Shell):
         """A lane to or from this node's Controller has closed."""
         if self.stopping:
             return
+        self.subscribers.report_lost_lane()
         self._post(LeaderGone(node))
         self.probe.broken(node, by_peer=reason == PEER_CLOSED)
 

@@ -72,6 +72,10 @@ class Subscribers:
         if self._early:
             self._answer_early()
 
+    def report_lost_lane(self) -> None:
+        """Tell the subscribers that a lane to another Controller has closed."""
+        self._tell(Committed(offset=self._end, next_offset=self._end, records=[], leader=self._leader, lane_lost=True))
+
     def _message(self, commit: Commit, known_end: int = -1) -> Committed:
         return Committed(
             offset=commit.offset,

@@ -27,7 +27,8 @@ class Committed(Message, frozen=True, kw_only=True):
     ``leader`` is the node that leads the quorum as far as the sender knows, -1 if it knows none. When only the leader
     changes, ``records`` is empty. The answer to ``Subscribe`` may be the first message of several; its ``known_end`` is
     the end of the committed records that the sender knew then. ``packed`` holds further records, in pieces that are
-    decoded one by one (``lanes/metadata_lane.py``).
+    decoded one by one (``lanes/metadata_lane.py``). ``lane_lost``: the sender has just lost a lane to another
+    Controller, which may now take this node for killed.
     """
 
     offset: int
@@ -37,6 +38,7 @@ class Committed(Message, frozen=True, kw_only=True):
     leader: int = -1
     known_end: int = -1
     packed: list[bytes] = []
+    lane_lost: bool = False
 
 
 class RegisterNode(Message, frozen=True, kw_only=True):

@@ -230,6 +230,12 @@ SCENARIOS: dict[Callable[[], None], list[Plant]] = {
         Plant(cluster.never_confirmed, "I6: .* ends at", GATEWAYS),
         Plant(cluster.end_unconfirmed, "I6: .* there is nothing", GATEWAYS),
     ],
+    gateways.test_a_node_behind_a_proxy_that_exits_tells_no_old_end: [
+        Plant(cluster.lease_outlives_lanes, "I6: .* there is nothing", GATEWAYS),
+    ],
+    gateways.test_a_node_that_is_fenced_within_its_lease_resets_no_reader_of_the_new_leader: [
+        Plant(cluster.out_of_range_by_lease, "I6: .* out of range", GATEWAYS),
+    ],
     gateways.test_metadata_tells_of_a_new_leader_epoch: [
         Plant(cluster.stale_answers, "I3: .* tells of leader epoch", GATEWAYS),
     ],

@@ -161,6 +161,30 @@ def test_the_gateway_of_a_leader_that_was_replaced_unawares_tells_no_end_of_the_
     stranded.ask_for_the_end()
 
 
+def replace_by_false_verdict(node: int, *, both_ends: bool) -> Client:
+    """Returns a client of this node, which has missed the second record. Its last confirmation is still recent."""
+    stage = Stage(gateways=1, nodes=4, assigned=[node, node % 4 + 1, (node + 1) % 4 + 1])
+    stranded = Client(stage)
+    stranded.produce()
+    stranded.ask_for_the_end()
+    cut_at = stage.engine.time
+    stage.network.reject(node, list(stage.hosts), reset=False, both_ends=both_ends)
+    stage.wait(lambda: stage.leads(node % 4 + 1))
+    Client(stage).produce()
+    assert stage.truth.acked == 2 and stage.engine.time < cut_at + stage.settings.session_s / 2
+    return stranded
+
+
+def test_a_node_behind_a_proxy_that_exits_tells_no_old_end() -> None:
+    """The nodes are the quorum's leader, its two followers and an observer."""
+    for node in (1, 2, 3, 4):
+        assert replace_by_false_verdict(node, both_ends=True).fetch(1) == 1
+
+
+def test_a_node_that_is_fenced_within_its_lease_resets_no_reader_of_the_new_leader() -> None:
+    assert replace_by_false_verdict(2, both_ends=False).fetch(2) == 2
+
+
 def test_metadata_tells_of_a_new_leader_epoch() -> None:
     stage = Stage(gateways=1)
     client = Client(stage)

@@ -178,12 +178,19 @@ class ClusterView(Component):
         self, run_dir: Path, take: Callable[[Committed], None], applied: Callable[[], int], *, packed: bool = False
     ) -> MetadataLane:
         """Keep this view's lane to the Controller. ``take`` must apply the records; see ``MetadataLane``."""
+
+        def on_committed(message: Committed) -> None:
+            if message.lane_lost:
+                self.confirmation.end_lease()
+            else:
+                take(message)
+
         return MetadataLane(
             self.loop,
             partial(self.system.dial, socket_path(run_dir, "controller")),
             image=lambda: self.image,
             applied=applied,
-            take=take,
+            take=on_committed,
             on_open=self.controller_connected,
             on_closed=partial(self.controller_connected, None),
             longest_s=CONTROLLER_S,
@@ -193,6 +200,8 @@ class ClusterView(Component):
     def controller_connected(self, lane: Lane | None) -> None:
         """Take the new lane to the Controller, or None if the lane closed."""
         self._controller = lane
+        if lane is None:
+            self.confirmation.end_lease()
         self.changed()
 
     async def ask_controller(self, message: Message, timeout_s: float) -> AnyMessage:

@@ -4,10 +4,10 @@ A host that was paused or cut off still acts as leader, while another node leads
 tell clients an old end of the log, and that there are no records beyond it. So the gateway asks the leader of the
 metadata quorum how far the metadata log is committed, and waits until its own image has applied as much.
 
-A confirmation holds for half a session timeout: no silent node is fenced in less than a whole one. But a leader that is
-alive may be replaced at any time: by a drain, a reassignment, or because its cluster port refuses connections. So a
-caller that needs certainty sends a new request (``confirm`` with ``began``); only fetches rely on an earlier answer. A
-cluster of one node needs none of this.
+A confirmation is a lease for half a session timeout: no silent node is fenced in less than a whole one. A node whose
+lanes close may be fenced at once, so that ends the lease. But a leader can also be replaced before it notices anything,
+as by a drain. So a caller that needs certainty sends a new request (``confirm`` with ``began``); only fetches rely on
+an earlier answer. A cluster of one node needs none of this.
 """
 
 from __future__ import annotations
@@ -49,6 +49,8 @@ class Confirmation:
         self._single_node = not cluster.config.cluster.voters
         self._lease_s = cluster.config.controller.session_ms / 2000
         self._lease_end = 0.0
+        # When ``end_lease`` was last called.
+        self._revoked_at = -1.0
         # When the last request that led to a confirmation was sent.
         self._confirmed_at = -1.0
         self._asked_at = -ASK_S
@@ -91,6 +93,14 @@ class Confirmation:
         if now > self._lease_end - self._lease_s / 2 and now > self._asked_at + AGAIN_S:
             self._ask_now(ASK_S)
 
+    def end_lease(self) -> None:
+        """Later fetches need a confirmation that is asked for from now on: other nodes may take this one for killed."""
+        self._revoked_at = self._cluster.loop.time()
+        self._lease_end = min(self._lease_end, self._revoked_at)
+        if self._asking is None:
+            # The next fetch renews the lease without the usual pause.
+            self._asked_at = -ASK_S
+
     def _ask_now(self, timeout_s: float) -> asyncio.Task[bool]:
         self._asked_at = self._cluster.loop.time()
         if self._unanswered_since is None:
@@ -132,7 +142,8 @@ class Confirmation:
                 return False
             if not await cluster.wait_applied(quorum.committed, timeout_s):
                 return False
-            self._lease_end, self._confirmed_at, self._unanswered_since = began + self._lease_s, began, None
+            self._lease_end = began + self._lease_s if began > self._revoked_at else max(self._lease_end, began)
+            self._confirmed_at, self._unanswered_since = began, None
             prompt = cluster.loop.time() <= began + PROMPT_S
             return True
         except (LaneError, KafkaError):

@@ -113,6 +113,23 @@ def test_an_answer_that_takes_over_half_a_session_serves_only_those_who_waited_f
     in_cluster(tmp_path, body)
 
 
+def test_a_lost_lane_ends_the_lease_and_an_answer_on_its_way_gives_no_new_one(tmp_path: Path) -> None:
+    async def body(gateway: GatewayState, controller: Controller) -> None:
+        confirmation, clock = gateway.cluster.confirmation, gateway.cluster.loop.time
+        controller.quorum, controller.delay_s = quorum(len(RECORDS), 20, 20), 0.02
+        assert await confirmation.confirm(3)
+        before = clock()
+        waiting = asyncio.ensure_future(confirmation.confirm(3, began=before))
+        while controller.asked < 2:
+            await asyncio.sleep(0)
+        gateway.cluster.controller_connected(None)
+        assert not confirmation.confirmed
+        assert await waiting and confirmation.since(before) and not confirmation.confirmed
+        assert await confirmation.confirm(3) and confirmation.confirmed
+
+    in_cluster(tmp_path, body)
+
+
 def test_a_controller_that_refuses_at_once_is_not_asked_without_a_pause(tmp_path: Path) -> None:
     """As while the quorum elects a leader, when there is enough to do."""
 

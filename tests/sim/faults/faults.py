@@ -379,7 +379,8 @@ class Faults:
         if host is not None:
             others = [number for number in self.world.hosts if chance.random() < 0.8]
             self.world.note(f"host {host.number} looks dead to {others}")
-            self.world.network.reject(host.number, others, reset=chance.random() < 0.3)
+            kind = chance.random()
+            self.world.network.reject(host.number, others, reset=kind < 0.3, both_ends=kind > 0.5)
 
     def cut_leader(self) -> None:
         """A leader hears its followers no more, but its clients; nobody is told what it made of what they send."""

@@ -20,7 +20,6 @@ from logeion.actors.controller.raft.state import RaftSettings
 from logeion.actors.controller.subscribers import Subscribers
 from logeion.actors.coordinator.classic import ClassicGroup
 from logeion.actors.gateway.admin.metadata_cache import MetadataCache
-from logeion.actors.gateway.dialler import Dialler
 from logeion.actors.gateway.records.fetch_sessions import FetchSession
 from logeion.actors.gateway.records.links import Link
 from logeion.actors.gateway.records.sources import FetchSource
@@ -486,7 +485,7 @@ def older_snapshot(patch: pytest.MonkeyPatch) -> None:
 
     def heard(self: MetadataLane, message: m.Committed) -> None:
         with pytest.MonkeyPatch.context() as trusting:
-            if isinstance(getattr(self._take, "__self__", None), Dialler):
+            if self._packed:  # a gateway asks for that, and Node does not
                 trusting.setattr(MetadataImage, "goes_back", lambda *_: False)
             honest_heard(self, message)
 
@@ -584,6 +583,16 @@ def never_woken(patch: pytest.MonkeyPatch) -> None:
 def end_unconfirmed(patch: pytest.MonkeyPatch) -> None:
     """A gateway tells a reader that there is no more without finding out whether its host still leads."""
     patch.setattr(Confirmation, "since", lambda self, began: True)
+
+
+def lease_outlives_lanes(patch: pytest.MonkeyPatch) -> None:
+    """A gateway keeps its lease although its node has lost the lanes to the others."""
+    patch.setattr(Confirmation, "end_lease", lambda self: None)
+
+
+def out_of_range_by_lease(patch: pytest.MonkeyPatch) -> None:
+    """A gateway answers OFFSET_OUT_OF_RANGE without a new confirmation."""
+    patch.setattr(Confirmation, "is_fresh", Confirmation.since)
 
 
 def stale_answers(patch: pytest.MonkeyPatch) -> None:

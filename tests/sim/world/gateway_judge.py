@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any
 
 from logeion.actors import messages as m
+from tests.sim.world.controllers import ControllerProcess
 from tests.sim.world.engine import Violated
 from tests.sim.world.gateway_history import Heard
 from tests.sim.world.gateways import GatewayProcess
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
 
 # Of a batch, what a leader does not stamp: after base offset, length and leader epoch.
 BODY = 16
+# How long a message takes from a Controller to the gateways of its host.
+NOTICE_S = 0.005
 # By what clients count up: acks and reads that were judged, answers by their kinds.
 Counts = dict[str, int]
 
@@ -130,12 +133,18 @@ class GatewayJudge:
     def may_be_old(self, port: Port, truth: Truth, asked: float) -> bool:
         """G6: a live leader that is replaced may still tell its old end to a fetch, for half a session."""
         host = port.other.host
-        # A node is fenced within its session only if its port refuses connections.
-        seems_dead = asked <= self.world.network.rejected_at.get(host, float("-inf")) + self.world.settings.session_s
-        if host not in truth.relieved or (host in self.world.judge.image.fenced and not seems_dead):
+        if host not in truth.relieved or (host in self.world.judge.image.fenced and not self._is_unaware(host, asked)):
             return False
         replaced = truth.newest is not None and truth.newest.leader != host
         return replaced and asked <= truth.relieved[host] + self.world.settings.session_s / 2
+
+    def _is_unaware(self, host: int, asked: float) -> bool:
+        """Whether this host looked killed to another one, and its Controller had not yet seen their lane close."""
+        return any(
+            cut_at <= asked <= min(cut_at + self.world.settings.session_s, port.closed_at + NOTICE_S)
+            for port, cut_at in self.world.network.cut_at.items()
+            if port.process.host == host and isinstance(port.process, ControllerProcess)
+        )
 
     def visible(self, port: Port, truth: Truth, position: int, result: Any, acked: int) -> None:
         """A consumer at ``position`` is told what there is; when it asked, all below ``acked`` was acknowledged."""

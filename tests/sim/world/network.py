@@ -35,6 +35,7 @@ class Port:
         self.open = True
         # Whether the lane has ended by a FIN, not by a reset or a timeout.
         self.got_fin = False
+        self.closed_at = float("inf")
         self.on_message: Callable[[Port, int, Message, bytes], None] = _unexpected
         self.on_closed: Callable[[Port], None] | None = None
         self.way = (process.host, other.host)
@@ -77,7 +78,7 @@ class Port:
 
     def _shut(self) -> None:
         """This end is over; its requests fail."""
-        self.open = False
+        self.open, self.closed_at = False, self.network.engine.time
         self.process.ports.pop(self, None)
         calls, self._calls = self._calls, {}
         for on_reply in calls.values():
@@ -87,7 +88,7 @@ class Port:
 
     def vanish(self) -> None:
         """The process of this end is gone; nobody here learns anything."""
-        self.open = False
+        self.open, self.closed_at = False, self.network.engine.time
         self._calls.clear()
 
     def _expire(self, number: int) -> None:
@@ -164,7 +165,8 @@ class Network:
         self.stale: set[tuple[int, int]] = set()
         # Blocked pairs of hosts of which the first has its connections refused, as if the second's node were dead.
         self.rejected: set[tuple[int, int]] = set()
-        self.rejected_at: dict[int, float] = {}
+        # The rejected hosts' own ends of the lanes that were cut, and when that was.
+        self.cut_at: dict[Port, float] = {}
         self.slow = 0.0
         # Ports whose lanes cross hosts, in the order of their making.
         self.remote: dict[Port, None] = {}
@@ -263,18 +265,22 @@ class Network:
                     patience = chance.uniform(USER_TIMEOUT_S, USER_TIMEOUT_S + SLACK_S)
                     self.engine.after(patience, self._give_up, port, pair, self._blocked_since[pair])
 
-    def reject(self, host: int, others: Sequence[int], *, reset: bool) -> None:
-        """The others lose their lanes to this host, and their probes are refused. The host itself only hears nothing.
+    def reject(self, host: int, others: Sequence[int], *, reset: bool, both_ends: bool = False) -> None:
+        """The others lose their lanes to this host, and their probes are refused.
 
-        A firewall would ``reset`` the lanes. A proxy that exits closes them, as a killed node does.
+        A firewall would ``reset`` the lanes. A proxy that exits closes them, as a killed node does. The host itself
+        only hears nothing, unless ``both_ends`` are closed.
         """
         ways = [(other, host) for other in others if other != host]
         self.block([pair for way in ways for pair in (way, (way[1], way[0]))])
         self.rejected.update(ways)
-        self.rejected_at[host] = self.engine.time
         for port in list(self.remote):
             if port.way in ways:
                 self.engine.after(self.delay(), self._cut, port, not reset)
+            elif port.peer.way in ways:
+                self.cut_at[port] = self.engine.time
+                if both_ends:
+                    self.engine.after(self.delay(), self._cut, port, not reset)
 
     def _cut(self, port: Port, fin: bool) -> None:
         if port.open:
