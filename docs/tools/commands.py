@@ -14,7 +14,7 @@ from logeion.cli.main import COMMANDS, cli
 from .markup import anchor, code, fenced, inline, prose, span, table
 
 HEAD = ("option", "default", "description")
-# An option that so many commands share is described once.
+# An option that at least this number of commands share is described once.
 COMMON_USES = 15
 Row = tuple[str, str, str]
 

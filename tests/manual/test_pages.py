@@ -52,7 +52,7 @@ def test_the_trino_recipe_runs_as_written(tmp_path: Path) -> None:
 @pytest.mark.release
 @pytest.mark.timeout(900)
 def test_the_recipe_that_replaces_kafka_runs_as_written(tmp_path: Path) -> None:
-    follow(tmp_path, "docs/recipes/replace-kafka.md")
+    follow(tmp_path, "docs/recipes/replace-kafka.md+tests/manual/port_in_use.md")
 
 
 @pytest.mark.release
