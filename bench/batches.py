@@ -58,7 +58,7 @@ def measure(peer: Peer, number: int, megabytes: int) -> Figures:
 
 
 def main() -> None:
-    parser = parser_for(__doc__, "logeion-ack", "logeion-os", "kafka")
+    parser = parser_for(__doc__, "plain-ack", "logeion-ack", "logeion-os", "kafka")
     parser.add_argument("--mb", type=int, default=500, help="megabytes a round (default %(default)s)")
     parser.add_argument("--warm-seconds", type=float, default=120.0, help="for Kafka (default %(default)s)")
     parser.add_argument(

@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import os
 import statistics
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from unittest import mock
 
 from bench.harness import results
 from bench.harness.clusters import NODES, Trio, kafka_trio
@@ -46,6 +48,12 @@ def logeion(folder: Path) -> Iterator[Restartable]:
 
 
 @contextlib.contextmanager
+def run_plain_logeion(folder: Path) -> Iterator[Restartable]:
+    with mock.patch.dict(os.environ, LOGEION_BUILD="plain"), logeion(folder) as cluster:
+        yield cluster
+
+
+@contextlib.contextmanager
 def kafka(folder: Path) -> Iterator[Restartable]:
     with kafka_trio(folder) as trio, contextlib.ExitStack() as stack:
 
@@ -58,7 +66,7 @@ def kafka(folder: Path) -> Iterator[Restartable]:
         kill_tree(set(trio.roots))
 
 
-SYSTEMS = {"logeion-ack": logeion, "kafka": kafka}
+SYSTEMS = {"plain-ack": run_plain_logeion, "logeion-ack": logeion, "kafka": kafka}
 
 
 def busiest_node(trio: Trio) -> int:

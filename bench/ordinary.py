@@ -68,12 +68,12 @@ Round = dict[str, Any]
 Rounds = dict[str, dict[str, list[Round]]]
 # By the number of nodes: the published loads and systems, and the seconds in which Kafka's JVMs compile what they run.
 LOADS = {1: "2000,10000,waiting,highest", 3: "500,2000,highest"}
-PUBLISHED = {1: "logeion-ack,logeion-os,kafka,kafka-sync,plain-ack", 3: "logeion-ack,logeion-os,kafka"}
+PUBLISHED = {1: "logeion-ack,logeion-os,kafka,kafka-sync,plain-ack", 3: "logeion-ack,logeion-os,kafka,plain-ack"}
 WARM_S = {1: 80.0, 3: 220.0}
 # The wait for the last answers counts against a round's rate, and three nodes answer later.
 ROUND_S = {1: 4.0, 3: 6.0}
 # The defaults with a cloud disk. The kernel writes dirty pages every 30 s, so a shorter round counts too many IOPS.
-CLOUD_LOAD, CLOUD_SYSTEMS, CLOUD_ROUND_S = "500+1000+aged", "logeion-ack,kafka", 30.0
+CLOUD_LOAD, CLOUD_SYSTEMS, CLOUD_ROUND_S = "500+1000+aged", "logeion-ack,kafka,plain-ack", 30.0
 # Where the search for the highest rate ends.
 LOWEST_RATE = {1: 1000, 3: 250}
 # Kafka is warm for a load once its JIT compiler takes less than this share, as the median of three rounds in a row.

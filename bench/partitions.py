@@ -84,7 +84,7 @@ def measure(system: str, folder: Path, options: argparse.Namespace) -> Figures:
 
 
 def main() -> None:
-    parser = parser_for(__doc__, "logeion-ack", "kafka")
+    parser = parser_for(__doc__, "plain-ack", "logeion-ack", "kafka")
     parser.add_argument("--partitions", type=int, default=2000)
     parser.add_argument("--idle-seconds", type=float, default=3.0)
     options, origin = parser.parse_args(), results.begin()

@@ -15,27 +15,8 @@ import time
 from collections.abc import Sequence
 
 from bench.harness import report, results
+from bench.harness.release_parts import PARTS
 from tests.harness.tools import ROOT
-
-SIMULATORS = ("cluster", "transaction", "queue", "mirror", "tiering", "group", "consumer", "raft", "planted")
-PARTS = {
-    "tests": ["long-tests", "bench-micro"],
-    "sim": [f"sim-{name}" for name in SIMULATORS],
-    "chaos": ["chaos"],
-    "kills": [
-        "transaction-kills",
-        "queue-kills",
-        "registry-kills",
-        "stream-kills",
-        "mirror-kills",
-        "tiering-kills",
-        "database-kills",
-    ],
-    "upgrades": ["upgrades", "rolling"],
-    "matrix": ["matrix"],
-    "containers": ["containers"],
-    "dist": ["dist-check"],
-}
 
 
 def main(names: Sequence[str]) -> int:

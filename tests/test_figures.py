@@ -5,14 +5,17 @@ from __future__ import annotations
 import copy
 import os
 import re
+import shutil
 import subprocess
+import sys
 from unittest.mock import Mock
 
 import pytest
 
 from bench import __main__ as steps
 from bench import ordinary
-from bench.figures import pages, plot, speed, text
+from bench.figures import __main__ as make_figures
+from bench.figures import pages, plot, speed, staleness, text
 from bench.harness import report, results
 from bench.harness.results import Origin, Result
 from bench.micro.clients.process import MeasurementError
@@ -20,18 +23,19 @@ from bench.micro.clients.shapes import CPU, SHAPES
 from tests.harness.tools import ROOT
 
 PUBLISHED = results.read(results.PUBLISHED)
+MARKED = staleness.read_marked()
 MACHINE = {"cpu": "Z80", "cores": 2, "memory_gib": 4, "python": "3.11"}
 START = results.STEPS["start"]
 
 
 @pytest.mark.parametrize("page", pages.PAGES, ids=lambda page: page.name)
 def test_the_tables_are_those_of_the_results(page):
-    assert page.read_text() == pages.filled(page.read_text(), PUBLISHED), "run `make figures`"
+    assert page.read_text() == pages.filled(page.read_text(), MARKED), "run `make figures`"
 
 
 def test_the_plot_is_that_of_the_results():
-    assert plot.FILE.exists() == bool(plot.panels(PUBLISHED)), "run `make figures`"
-    assert not plot.FILE.exists() or plot.stamp(PUBLISHED) in plot.FILE.read_text(), "run `make figures`"
+    assert plot.FILE.exists() == bool(plot.panels(MARKED)), "run `make figures`"
+    assert not plot.FILE.exists() or plot.stamp(MARKED) in plot.FILE.read_text(), "run `make figures`"
 
 
 def test_each_step_has_a_table_and_each_table_is_shown_once():
@@ -41,10 +45,10 @@ def test_each_step_has_a_table_and_each_table_is_shown_once():
 
 
 def test_each_kept_result_is_shown_and_names_a_commit():
-    for path in results.PUBLISHED.iterdir():
+    for path in set(results.PUBLISHED.iterdir()) - {results.PUBLISHED / staleness.FILE_NAME}:
         assert path.suffix == ".json", path
         result = PUBLISHED[path.stem]
-        assert any(table({path.stem: result}) for table in pages.TABLES.values()), path
+        assert any(result.origin.commit in pages.block(name, {path.stem: result}) for name in pages.TABLES), path
         assert re.fullmatch(r"[0-9a-f]{7,}", result.origin.commit), path
         assert results.STEPS.get(path.stem) in (None, result.origin.command), path
 
@@ -74,7 +78,7 @@ def three_nodes(*flaws: str | None) -> dict[str, Result]:
 def test_a_table_has_its_origin_and_the_median_and_hides_no_bad_round(flaws, cell):
     page = pages.filled("above\n<!-- figures: headline -->\nstale\n<!-- /figures -->\nbelow", three_nodes(*flaws))
     assert f"median latency, ms | {cell} |" in page
-    assert "`make bench` at commit abc1234, compiled build, on Z80" in page
+    assert "`make bench` at commit abc1234." in page and "The machine: Z80" in page
     assert page.startswith("above\n") and page.endswith("\nbelow") and "stale" not in page
 
 
@@ -112,7 +116,7 @@ def test_the_readme_has_the_cloud_disk_and_the_clients_with_the_commit_of_each(t
     }
     readme = pages.block("headline", found).replace("\n", " ")
     assert all(f"IOPS | {cell} | 300 |" in shown for shown in (readme, pages.block("cloud-disk", found)))
-    assert "| Logeion | confluent-kafka |" in readme and "| sending | 11 | 4.0 |" in readme
+    assert "| Logeion, plain | confluent-kafka |" in readme and "| sending | 11 | 4.0 |" in readme
     assert "abc1234 and def5678" in readme and "still took up to 20 %" in readme
 
 
@@ -157,6 +161,11 @@ def test_numbers_show_no_false_precision():
     ]
 
 
+def commit_all(folder):
+    commit = "git add . && git -c user.name=a -c user.email=a@localhost -c commit.gpgsign=false commit -qm a"
+    subprocess.run(commit, shell=True, cwd=folder, check=True)
+
+
 @pytest.fixture
 def checkout(tmp_path, monkeypatch):
     """A repository in which the result of `start` is "old"."""
@@ -166,10 +175,10 @@ def checkout(tmp_path, monkeypatch):
     monkeypatch.setattr(results, "TRIALS", tmp_path / "build/trials")
     for name in [name for name in os.environ if name.startswith(("LOGEION_", "GIT_"))]:
         monkeypatch.delenv(name)
-    commit = "git add . && git -c user.name=a -c user.email=a@localhost -c commit.gpgsign=false commit -qm a"
-    subprocess.run(f"git init -q && touch code.py README.md && {commit}", shell=True, cwd=tmp_path, check=True)
+    subprocess.run("git init -q && touch code.py README.md", shell=True, cwd=tmp_path, check=True)
+    commit_all(tmp_path)
     results.save_step("start", results.begin(START), {}, "old")
-    subprocess.run(commit, shell=True, cwd=tmp_path, check=True)
+    commit_all(tmp_path)
     return tmp_path
 
 
@@ -200,3 +209,55 @@ def test_make_bench_refuses_at_once_what_it_would_not_publish(checkout, monkeypa
     assert "unset LOGEION_NODE__GATEWAYS" in steps.obstacle([])
     (checkout / "code.py").write_text("edited")
     assert "differs from its commit" in steps.obstacle([])
+
+
+@pytest.fixture
+def compared_checkout(checkout):
+    """A repository with product source, a result of that source, and the stored comparison."""
+    for folder in ("client", "docs", "tests"):
+        (checkout / folder).mkdir()
+    (checkout / "client/code.py").touch()
+    commit_all(checkout)
+    results.save_step("start", results.begin(START), {}, "new")
+    staleness.store_comparison(results.read(results.PUBLISHED))
+    return checkout
+
+
+def is_start_marked() -> bool:
+    return staleness.read_marked()["start"].origin.commit.endswith(text.STALE)
+
+
+@pytest.mark.parametrize("state", ["uncommitted", "committed", "no history"])
+@pytest.mark.parametrize("file", ["client/code.py", "client/new.js", "client/README.md", "docs/a.py", "tests/a.py"])
+def test_only_other_product_source_needs_a_mark_before_a_release(compared_checkout, monkeypatch, file, state):
+    stale = file in ("client/code.py", "client/new.js")
+    (compared_checkout / file).write_text("edited")
+    if state == "committed":
+        commit_all(compared_checkout)
+    elif state == "no history":
+        shutil.rmtree(compared_checkout / ".git")
+    assert not is_start_marked(), "an edit alone must not change the tables"
+    monkeypatch.setattr(sys, "argv", ["figures", "--check"])
+    if stale:
+        with pytest.raises(SystemExit, match="run `make figures`"):
+            make_figures.main()
+    if state != "no history":
+        (results.PUBLISHED / staleness.FILE_NAME).unlink()
+    staleness.store_comparison(results.read(results.PUBLISHED))
+    assert is_start_marked() == stale
+    make_figures.main()
+
+
+@pytest.mark.parametrize("name", PUBLISHED)
+def test_each_table_that_shows_a_stale_result_marks_it(name):
+    found, commit = {name: PUBLISHED[name]}, PUBLISHED[name].origin.commit
+    for table in pages.TABLES:
+        current, stale = (pages.block(table, staleness.mark_stale(found, commits)) for commits in ([commit], []))
+        assert text.STALE not in current
+        assert (commit in current) == (commit + text.STALE in stale) == stale.endswith(text.STALE_NOTE)
+
+
+def test_a_target_without_a_result_says_so():
+    for table in ("sim", "release"):
+        shown = pages.block(table, {"sim-queue": PUBLISHED["sim-queue"]})
+        assert "| `make sim-cluster` | - | - | - | **no result** |" in shown

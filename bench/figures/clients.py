@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from statistics import median
 
-from bench.figures.text import Results, caption, distinct, number, table
+from bench.figures.text import Results, caption, copy_mark, distinct, number, table
 from bench.micro.clients.shapes import COMPILED, CPU, PLAIN, SHAPES
 
-NAMES = {PLAIN: "Logeion", COMPILED: "Logeion, compiled"}
+NAMES = {PLAIN: "Logeion, plain", COMPILED: "Logeion, compiled"}
 # The README's shapes.
 HEADLINE = {
     "for": "reading one by one",
@@ -28,7 +28,7 @@ def headline(found: Results) -> list[str]:
     columns, rows = result.parameters["clients"], []
     for name, title in HEADLINE.items():
         values = ([turn[CPU] for turn in result.figures.get(name, {}).get(client, [])] for client in columns)
-        rows.append([title, *(number(median(each)) if each else "-" for each in values)])
+        rows.append([title + copy_mark(result), *(number(median(each)) if each else "-" for each in values)])
     return [table([f"Python clients: {CPU}", *(NAMES.get(client, client) for client in columns)], rows)]
 
 
@@ -50,7 +50,7 @@ def clients(found: Results) -> list[str]:
     tables = [table([title, *head], rows) for title, rows in ((CPU, cpu_rows), ("elapsed time", time_rows)) if rows]
     peers = distinct(f"{client} {version}" for client, version in result.parameters["versions"].items())
     method = f"Medians and ranges of {result.parameters['rounds']} rounds{peers and f', beside {peers}'}."
-    return [*tables, caption([result], method, "A dash means not measured.")]
+    return [*tables, caption([result], method, "A dash means not measured.", name_build=False)]
 
 
 TABLES = {"clients": clients}

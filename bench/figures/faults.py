@@ -4,7 +4,11 @@ from __future__ import annotations
 
 import statistics
 
-from bench.figures.text import Results, caption, distinct, machine, number, table
+from bench.figures.text import Results, caption, describe_machines, distinct, number, table
+from bench.harness.release_parts import PARTS, WORLDS
+from bench.harness.results import STEPS
+
+NO_RESULT = ["-", "-", "-", "**no result**"]
 
 
 def chaos(found: Results) -> list[str]:
@@ -23,33 +27,33 @@ def chaos(found: Results) -> list[str]:
     return [table(["fault", "times", "median pause, s", "longest, s"], rows), caption([found["chaos"]], size, verdict)]
 
 
-def starting(prefix: str, found: Results) -> Results:
-    return {name: result for name, result in found.items() if name.startswith(prefix)}
-
-
 def sim(found: Results) -> list[str]:
-    if not (results := starting("sim-", found).values()):
-        return []
-    rows = []
-    for result in results:
+    rows, builds = [], []
+    for world in WORLDS:
+        if (result := found.get(f"sim-{world}")) is None:
+            rows.append([f"`make sim-{world}`", *NO_RESULT])
+            continue
         run, origin = result.figures, result.origin
         rows.append([f"`{origin.command}`", origin.commit, run["seeds"], run["faults"], len(run["failed"])])
-    builds = distinct(result.origin.build for result in results)
-    return [
-        table(["command", "commit", "seeds", "faults", "failed seeds"], rows),
-        f"The {builds} build, on {machine(*results)}.",
-    ]
+        builds.append(origin.build)
+    head = ["command", "commit", "seeds", "faults", "failed seeds"]
+    return [table(head, rows), f"These ran the {distinct(builds)} build."] if builds else []
 
 
 def release(found: Results) -> list[str]:
-    if not (results := starting("release-", found).values()):
-        return []
     rows = []
-    for result in results:
+    for target in (target for targets in PARTS.values() for target in targets):
+        if (result := found.get(f"release-{target}")) is None:
+            rows.append([f"`make {target}`", *NO_RESULT])
+            continue
         run, origin = result.figures, result.origin
         verdict = "passed" if run["passed"] else "**failed**"
         rows.append([f"`{origin.command}`", origin.commit, origin.build, number(run["seconds"] / 60), verdict])
-    return [table(["command", "commit", "build", "minutes", "result"], rows), f"On {machine(*results)}."]
+    return [table(["command", "commit", "build", "minutes", "result"], rows)]
 
 
-TABLES = {"chaos": chaos, "sim": sim, "release": release}
+def list_machines(found: Results) -> list[str]:
+    return describe_machines(result for name, result in found.items() if name not in STEPS)
+
+
+TABLES = {"chaos": chaos, "sim": sim, "release": release, "fault-machines": list_machines}

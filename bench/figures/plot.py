@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bench.figures.speed import HEADLINE, SYSTEMS, measured
-from bench.figures.text import Results, distinct
+from bench.figures.text import STALE, STALE_NOTE, Results, distinct
 from tests.harness.tools import ROOT
 
 if TYPE_CHECKING:
@@ -69,11 +69,12 @@ def draw(found: Results, path: Path) -> None:
     rows = (len(shown) + 1) // 2
     commits = distinct(found[figure.step].origin.commit for figure in measured(HEADLINE, found))
     with matplotlib.rc_context(STYLE):
-        sheet = Figure(figsize=(10, 0.3 + 1.2 * rows), layout="constrained")
+        sheet = Figure(figsize=(10, 0.3 + 1.4 * rows), layout="constrained")
         for place, (title, panel) in enumerate(shown.items(), 1):
             axes = sheet.add_subplot(rows, 2, place)
             axes.set_title(title, x=-0.55, loc="left", size=9, weight="bold")
             bars(axes, panel)
         legend = "A bar and its number are the median, a dot is one round."
-        sheet.supxlabel(f"{legend} make bench at commit {commits}, compiled build.", size=8)
+        note = f"\n{STALE_NOTE}" if STALE in commits else ""
+        sheet.supxlabel(f"{legend} make bench at commit {commits}.{note}", size=8)
         sheet.savefig(path, metadata={"Date": None, "Creator": None, "Description": stamp(found)})

@@ -8,18 +8,18 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from bench.figures import clients
-from bench.figures.text import Results, caption, distinct, number, table
+from bench.figures.text import Results, caption, copy_mark, describe_machines, distinct, number, table
 from bench.harness.highest_rate import P99_MS
-from bench.harness.results import Result
+from bench.harness.results import STEPS, Result
 
 SYSTEMS = {
-    "logeion-ack": "Logeion, synced (default)",
-    "logeion-os": "Logeion, not synced",
+    "plain-ack": "Logeion, plain (default)",
+    "logeion-ack": "Logeion, compiled",
+    "logeion-os": "Logeion, compiled, not synced",
     "kafka": "Kafka, not synced (default)",
     "kafka-sync": "Kafka, synced",
 }
 CASES = SYSTEMS | {
-    "plain-ack": "Logeion's plain build, synced",
     "actor": "a partition's leader crashes",
     "move": "a leader moves to another worker process",
     "worker": "`kill -9` of the only worker process, with 100 leaders",
@@ -48,7 +48,8 @@ class Figure(NamedTuple):
     load: str = ""
 
     def label(self, found: Results) -> str:
-        return self.title.format(**found[self.step].parameters) or self.name
+        result = found[self.step]
+        return (self.title.format(**result.parameters) or self.name) + copy_mark(result)
 
     def rounds(self, found: Results, case: str) -> list[dict[str, Any]]:
         figures = found[self.step].figures
@@ -184,7 +185,9 @@ def of_step(step: str, found: Results) -> list[str]:
         return []
     figures, result = [figure for figure in FIGURES if figure.step == step], found[step]
     figures = [figure for figure in figures if not figure.load or figure.load in result.figures]
-    return [medians(figures, CASES, found), caption([result], method(result), *disturbances(figures, found))]
+    both_builds = any(figure.rounds(found, "plain-ack") for figure in figures)
+    notes = [method(result), *disturbances(figures, found)]
+    return [medians(figures, CASES, found), caption([result], *notes, name_build=not both_builds)]
 
 
 def headline(found: Results) -> list[str]:
@@ -192,7 +195,7 @@ def headline(found: Results) -> list[str]:
         return []
     results, shown = [found[figure.step] for figure in figures], medians(figures, SYSTEMS, found)
     notes = [
-        "All nodes and clients share that machine. A row is of one node unless it says three.",
+        "All nodes and clients share one machine. A row is of one node unless it says three.",
         method(*results),
         "A dash means not measured.",
     ]
@@ -202,11 +205,21 @@ def headline(found: Results) -> list[str]:
     if of_clients := clients.headline(found):
         results.append(found["clients"])
         notes.append(f"The clients have {found['clients'].parameters['rounds']} rounds, all against Logeion.")
-    return [shown, *of_clients, caption(results, *notes, command="make bench")]
+    return [
+        shown,
+        *of_clients,
+        caption(results, *notes, command="make bench", name_build=False),
+        *describe_machines(results),
+    ]
 
 
 def plot(found: Results) -> list[str]:
     return ["![The main figures, with each round](../images/beside-kafka.svg)"] if measured(HEADLINE, found) else []
 
 
-TABLES = {"headline": headline, "plot": plot} | {figure.step: partial(of_step, figure.step) for figure in FIGURES}
+def list_machines(found: Results) -> list[str]:
+    return describe_machines(found[step] for step in STEPS if step in found)
+
+
+TABLES = {"headline": headline, "plot": plot, "bench-machines": list_machines}
+TABLES |= {figure.step: partial(of_step, figure.step) for figure in FIGURES}

@@ -8,6 +8,9 @@ from collections.abc import Iterable, Sequence
 from bench.harness.results import Result
 
 Results = dict[str, Result]
+# Follows the commit of a stale result.
+STALE = "†"
+STALE_NOTE = f"{STALE} This commit has other product source than the release."
 
 
 def number(value: float) -> str:
@@ -27,14 +30,30 @@ def distinct(texts: Iterable[str]) -> str:
     return " and ".join(dict.fromkeys(texts))
 
 
-def machine(*results: Result) -> str:
-    form = "{cpu}, {cores} cores, {memory_gib} GiB, Python {python}"
-    return distinct(form.format(**result.origin.machine) for result in results)
+def wrap(*sentences: str) -> str:
+    return textwrap.fill(" ".join(sentences), 120, break_on_hyphens=False)
 
 
-def caption(results: Sequence[Result], *sentences: str, command: str = "") -> str:
-    """The command, commit, build and machine of these results, and then the sentences."""
+def copy_mark(result: Result) -> str:
+    """The mark of a stale result, for a row that does not show its commit."""
+    return f" {STALE}" if result.origin.commit.endswith(STALE) else ""
+
+
+def describe_machines(results: Iterable[Result]) -> list[str]:
+    """One sentence, or a list with the commits that each machine has run."""
+    commits: dict[str, set[str]] = {}
+    for result in results:
+        machine = "{cpu}, {cores} cores, {memory_gib} GiB, Python {python}".format(**result.origin.machine)
+        commits.setdefault(machine, set()).add(result.origin.commit.removesuffix(STALE))
+    if len(commits) <= 1:
+        return [f"The machine: {machine}." for machine in commits]
+    lines = (f"- {machine}: {', '.join(sorted(ran))}" for machine, ran in commits.items())
+    return ["The machines, and the commits that each has run:", "\n".join(lines)]
+
+
+def caption(results: Sequence[Result], *sentences: str, command: str = "", name_build: bool = True) -> str:
+    """The command, commit and build of these results, and then the sentences."""
     origins = [result.origin for result in results]
-    commits, builds = distinct(origin.commit for origin in origins), distinct(origin.build for origin in origins)
-    first = f"`{command or origins[0].command}` at commit {commits}, {builds} build, on {machine(*results)}."
-    return textwrap.fill(" ".join([first, *sentences]), 120, break_on_hyphens=False)
+    commits = distinct(origin.commit for origin in origins)
+    build = f", {distinct(origin.build for origin in origins)} build" if name_build else ""
+    return wrap(f"`{command or origins[0].command}` at commit {commits}{build}.", *sentences)

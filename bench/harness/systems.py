@@ -22,11 +22,14 @@ from tests.harness.tools import ROOT
 
 
 @contextlib.contextmanager
-def logeion(folder: Path, *, flush: str, code: Path = ROOT, ready: Ready = wait_ready) -> Iterator[Peer]:
+def logeion(
+    folder: Path, *, flush: str, plain: bool = False, code: Path = ROOT, ready: Ready = wait_ready
+) -> Iterator[Peer]:
     """`logeion up` on loopback with its data in the folder. ``code`` is the checkout that runs."""
     port, admin_port = free_ports(2)
     folder.mkdir(parents=True, exist_ok=True)
     command = ["env", f"LOGEION_STORAGE__FLUSH={flush}", f"PYTHONPATH={code}", "PYTHONSAFEPATH=1"]
+    command += ["LOGEION_BUILD=plain"] if plain else []
     command += Launcher(folder).up("--port", str(port), "--admin-port", str(admin_port))
     with running("Logeion", version("logeion"), command, port, folder / "logeion.log", ready) as peer:
         yield peer
@@ -52,6 +55,7 @@ SYNC_EACH = {"log.flush.interval.messages": "1"}
 
 # Each function starts one node, with its data in the given folder.
 SYSTEMS: dict[str, Callable[..., AbstractContextManager[Peer]]] = {
+    "plain-ack": partial(logeion, flush="ack", plain=True),
     "logeion-ack": partial(logeion, flush="ack"),
     "logeion-os": partial(logeion, flush="os"),
     "kafka": kafka_broker,
